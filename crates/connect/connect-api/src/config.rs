@@ -161,7 +161,8 @@ impl Key {
         Key { importance, ..self }
     }
 
-    /// Checks a value, and returns it trimmed and spelled as the matching choice.
+    /// Checks a value, and returns the form to store: trimmed, spelled as the matching choice, and without a unit if it
+    /// is an integer. The error is a message for the user.
     fn check(&self, value: &str) -> Result<String, String> {
         // White space may be part of a password.
         let value = if self.kind == KeyType::Password || !self.is_trimmed { value } else { value.trim() };

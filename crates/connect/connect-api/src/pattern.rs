@@ -14,12 +14,14 @@ const BACKTRACK_LIMIT: usize = 100_000;
 pub struct Pattern(Regex);
 
 impl Pattern {
-    /// Compiles a pattern. The error is a message.
+    /// Compiles a pattern. It fails with a message for the user if the pattern is invalid or too large.
     pub fn new(pattern: &str) -> Result<Pattern, String> {
         let invalid = |error| format!("`{pattern}` is not a valid regular expression: {error}");
         // Some escapes differ between Java and `fancy-regex`, the backtracking engine that runs the pattern.
         let translated = JavaPattern::with_unicode_classes(pattern);
         let pattern = translated.for_backtracking();
+        // `fancy-regex` delegates the parts that need no backtracking to `regex`. The size limit is for their compiled
+        // form.
         let compile = |text: &str| {
             RegexBuilder::new(text).backtrack_limit(BACKTRACK_LIMIT).delegate_size_limit(MAX_PATTERN_BYTES).build()
         };
@@ -49,6 +51,7 @@ impl Pattern {
         // Java rejects a last backslash that escapes nothing. Stored configurations may have one, so it is ignored.
         let backslashes = replacement.bytes().rev().take_while(|byte| *byte == b'\\').count();
         let complete = &replacement[..replacement.len() - backslashes % 2];
+        // With `UnknownGroup::Malformed`, a `$` that names no group fails the parse, as in Java, and is not a literal.
         let parsed = Replacement::parse(complete, &Vec::from_iter(self.0.capture_names()), UnknownGroup::Malformed);
         let malformed = || Error::fatal(format!("`{replacement}` names a group that the pattern lacks"));
         let mut result = String::new();

@@ -42,7 +42,8 @@ pub enum Encoded<'a> {
 /// Converts between data and bytes.
 #[async_trait]
 pub trait Converter: Send {
-    /// Encodes `data` for `topic`. `out` is empty. The converter may add to the record's `headers`.
+    /// Encodes a key, a value or a header's value for `topic`. `out` is empty, and holds the result if that is
+    /// `Encoded::Written`. The converter may add to the record's `headers`.
     fn encode<'a>(
         &mut self,
         topic: &str,

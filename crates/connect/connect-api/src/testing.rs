@@ -39,7 +39,7 @@ impl TestHost {
         self.2.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Sets its [`TaskHost::loss_id`], as a restore of the cluster does.
+    /// Sets its [`TaskHost::loss_id`], which identifies the cluster's last restore or failover.
     pub fn set_loss_id(&self, id: &str) {
         *self.3.lock().unwrap_or_else(PoisonError::into_inner) = Some(id.to_owned());
     }
@@ -54,11 +54,13 @@ impl TestHost {
         let offsets = &mut self.stored().offsets;
         for (partition, offset) in &batch.offsets {
             offsets.retain(|(known, _)| known != partition);
+            // An offset of `None` only removes the stored one.
             offsets.extend(offset.clone().map(|offset| (partition.clone(), offset)));
         }
     }
 
-    /// Validates the configuration and starts the connector's first task.
+    /// Validates the configuration and starts the connector's first task. Of several errors in the configuration, it
+    /// returns the first.
     pub async fn start(self: &Arc<Self>, connector: &dyn Connector, config: &[(&str, &str)]) -> Result<Task> {
         let mut properties: Properties =
             config.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
@@ -72,12 +74,13 @@ impl TestHost {
             return Err(error.into());
         }
 
-        // As in a worker, the task gets the connector's keys and its own.
+        // As in a worker, the task gets the connector's keys and its own. The `1` is `max_tasks`.
         properties.extend(connector.tasks(&whole, 1).await?.into_iter().next().unwrap_or_default());
         let context = context(&properties)?;
-        // The new configuration has its own warnings, which a test reads through the host.
+        // The task's configuration has its own warnings. They go to `self.1`, which a test reads through `warnings`.
         let warnings = self.1.clone();
         context.config.warnings().forward(move |key, message| warnings.warn(key, message));
+        // The `0` is the task's number.
         connector.start(TaskContext::new(context, 0, self.clone())).await
     }
 }

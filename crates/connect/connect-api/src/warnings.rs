@@ -24,6 +24,7 @@ pub struct Warnings(Arc<Mutex<State>>);
 struct State {
     messages: BTreeMap<String, String>,
     listener: Option<Listener>,
+    /// The worker's side, which receives retries, repairs and the differences between a copy and its source.
     observer: Option<Arc<dyn Observer>>,
 }
 
@@ -49,6 +50,8 @@ impl Warnings {
         if state.messages.contains_key(key) {
             return;
         }
+        // From `MAX_KEYS` on, a key of the form `SUBJECT (KIND)` becomes `others (KIND)`, and its subject moves into
+        // the message. So only the first further subject of each kind is reported.
         match key.rsplit_once(" (").filter(|_| state.messages.len() >= MAX_KEYS) {
             // `kind` still ends with its closing parenthesis.
             Some((subject, kind)) => state.add(&format!("others ({kind}"), format_args!("{subject}: {message}")),

@@ -33,19 +33,22 @@ pub async fn assess_connectors(
 }
 
 impl Catalog {
-    /// Sorts the problems of one configuration. No message contains its secrets.
+    /// Classifies the problems of one configuration as unsupported, invalid or warnings. No message contains its
+    /// secrets.
     fn assess(&self, properties: &Properties) -> Assessment {
         let mut found = Assessment { unsupported: self.missing_classes(properties), ..Assessment::default() };
+        // This fails if `connector.class` is missing or names no known connector.
         match self.connector(properties) {
             Ok(connector) => self.assess_keys(&*connector, properties, &mut found),
             Err(error) => found.invalid.push(error),
         }
-        // A config provider fills in a placeholder later, so its value cannot be judged.
+        // A config provider fills in a placeholder such as `${file:…}` later, so its value cannot be judged.
         let is_resolved_later = |key: &str| properties.get(key).is_some_and(|value| ::config::has_variable(value));
         let Assessment { unsupported, invalid, warnings } = &mut found;
         // A key whose class is unsupported is not listed again as invalid.
         invalid
             .retain(|error| !is_resolved_later(&error.key) && unsupported.iter().all(|other| other.key != error.key));
+        // `scrub` masks these values, such as passwords, wherever a message repeats them.
         let secrets = self.masker(properties).secrets(properties);
         // Without all plug-ins, their keys would look unknown.
         if unsupported.is_empty() {
@@ -64,6 +67,7 @@ impl Catalog {
         let mut properties = properties.clone();
         // The name may be in the URL of a request instead.
         properties.entry("name".to_owned()).or_insert_with(|| "check".to_owned());
+        // `check_pipeline` finds the errors that the definitions of the common keys cannot show.
         found.invalid = check_pipeline(&self.settings, &self.plugins, &*self.files, connector, &properties);
         // These are the settings with which a task would start, and then fail at its first record.
         found.invalid.extend(first_record::check(&self.plugins, direction, &properties));

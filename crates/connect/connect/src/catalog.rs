@@ -23,6 +23,7 @@ pub(crate) struct Catalog {
     pub(crate) files: Arc<dyn FileAccess>,
     pub(crate) settings: TaskSettings,
     /// The config providers, which fill in placeholders such as `${file:...}`.
+    /// They do not read the worker's `private_files` for a connector.
     pub(crate) providers: Providers,
 }
 
@@ -33,7 +34,8 @@ impl Catalog {
         if let Some(directory) = config.values.get(MANIFESTS_KEY).map(str::trim) {
             plugins.add_subprocess_connectors(Path::new(directory)).await.map_err(WorkerError::config)?;
         }
-        // A connector may name the operator's key files and logins, but no file that holds a plug-in's code.
+        // A connector's TLS and SASL settings may name the key files and logins that the operator has listed. It may
+        // name no file that holds a plug-in's code, because writing to one would let it run any command.
         let files = AllowedFiles::new(properties, config.properties_file.as_deref(), &config.denied_paths)
             .with_key_files(&config.connector_key_files)
             .with_logins(&config.connector_logins)
@@ -64,7 +66,8 @@ impl Catalog {
         }
     }
 
-    /// The keys of the converters, transforms and predicates that `config` names, each with the name of its group.
+    /// The definitions of the configuration keys of the converters, transforms and predicates that `config` names. Each
+    /// comes with the name of the group in which a validation's response lists it, such as `Transforms: ALIAS`.
     pub(crate) fn stage_keys(&self, config: &Properties) -> Vec<(String, Key)> {
         let mut keys = Vec::new();
         // A plug-in's keys get the prefix under which the connector configures it. An unknown class has no keys.
@@ -102,6 +105,7 @@ impl Catalog {
     /// provider's value may have changed since the validation.
     pub(crate) async fn resolve_for_client(&self, config: &Properties, secrets: &mut Secrets) -> Result<Properties> {
         let resolved = self.resolve(config, secrets).await?;
+        // This checks the files and the logins that the overrides would use.
         let errors = check_credentials(&self.settings, &*self.files, &resolved);
         if errors.is_empty() { Ok(resolved) } else { Err(Error::failed(secrets.scrub(&joined(errors).message))) }
     }

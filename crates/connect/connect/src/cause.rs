@@ -49,7 +49,7 @@ const REASONS: &[(&str, &str)] = &[
 
 /// How a capture's error introduces the ways to continue without the changes that the database has removed.
 const NEW_SNAPSHOT: &str = "to start again with a new snapshot";
-/// A broker renders a service's remedies from its own table, so this one travels in the cause.
+/// A broker takes a condition's remedy from its own table, so this more specific one is appended to the cause.
 const NEW_SNAPSHOT_REMEDY: &str = "a restart alone does not bring them back: set snapshot.mode=when_needed in the \
     connector's config, so that it takes a new snapshot";
 
@@ -81,7 +81,8 @@ fn mentions(text: &str, phrase: &str) -> bool {
     })
 }
 
-/// The text `what`, followed by the parts of `error` that are safe to show.
+/// The cause of a condition: the caller's text `what`, such as "its attempts keep failing", and in parentheses the
+/// reasons, phrases and error codes that occur in `error`.
 pub(crate) fn summary(what: &str, error: &str) -> String {
     let error = &error[..error.floor_char_boundary(MAX_SEARCHED_BYTES)];
     let symptoms = symptoms(error);

@@ -17,7 +17,7 @@ pub(crate) fn from_file() -> Origin {
     Origin::without_caller("a connector file of the worker")
 }
 
-/// Creates, reconfigures or deletes a connector. A configuration that does not exist is empty.
+/// Describes the creation, reconfiguration or deletion of a connector. A configuration that does not exist is empty.
 /// `origin` says who has requested the change. The result has only the keys that differ.
 pub(crate) fn of_config(
     origin: &Origin,
@@ -35,7 +35,7 @@ pub(crate) fn of_config(
     change.before = masked(catalog, before, after);
     change.after = masked(catalog, after, before);
 
-    // The real values decide, so that a new password shows as a change.
+    // The real values decide, so that a new password shows as a change. The change itself has the connector's name.
     let is_changed = |key: &String| key != "name" && before.get(key) != after.get(key);
     change.before.retain(|key, _| is_changed(key));
     change.after.retain(|key, _| is_changed(key));
@@ -55,7 +55,7 @@ pub(crate) fn masked(catalog: &Catalog, config: &Properties, other: &Properties)
     masked
 }
 
-/// Pauses, resumes or stops a connector.
+/// Describes that a connector is paused, resumed or stopped.
 pub(crate) fn of_target(origin: &Origin, name: &str, before: Option<TargetState>, after: TargetState) -> Change {
     let action = match after {
         TargetState::Started => "resume",
@@ -77,7 +77,9 @@ pub(crate) fn set_target(change: &mut Change, before: Option<TargetState>, after
     change.set("state", before.map(text), after.map(text));
 }
 
-/// Alters a connector's offsets as in `request`, or resets them. `listed` has the offsets before, in the same form.
+/// Describes that a connector's offsets are altered as in `request`, or reset if there is none. `listed` has the
+/// offsets before. Both have the REST API's form, `{"offsets": [{"partition": {…}, "offset": {…}}]}`. Each text in
+/// `secrets` is masked.
 pub(crate) fn of_offsets(
     origin: &Origin,
     name: &str,
@@ -92,7 +94,7 @@ pub(crate) fn of_offsets(
     for entry in entries(listed) {
         change.before.insert(text(&entry["partition"]), text(&entry["offset"]));
     }
-    // A reset shows all earlier offsets. A request shows only those of the partitions that it names.
+    // A reset deletes all earlier offsets, so it shows them all. A request affects only the partitions that it names.
     if let Some(request) = request {
         let mut listed = std::mem::take(&mut change.before);
         for entry in entries(request) {

@@ -148,6 +148,7 @@ fn is_security_key(key: &str) -> bool {
 impl FileAccess for AllowedFiles {
     /// The real path of the file that `key` names, if connectors may use it. All rules compare real paths, so that a
     /// symbolic link cannot bypass them.
+    /// `key` is the connector's configuration key, and `path` is its value.
     fn resolve(&self, key: &str, path: &str) -> Result<PathBuf, ConfigError> {
         let error = |problem: String| ConfigError::new(key, format!("cannot use {path}: {problem}"));
         let real = real_path(Path::new(path)).map_err(|cause| error(cause.to_string()))?;
@@ -173,6 +174,8 @@ impl FileAccess for AllowedFiles {
             )));
         }
 
+        // These files can hold secrets, so they are denied also within the allowed directories. A key store is allowed
+        // only for a TLS or SASL key, so that a connector cannot read it as data.
         if is_configuration(&real)
             || self.denied.iter().any(|denied| is_within(denied) || is_same_file(denied, &real))
             || (is_key_store(&real) && !is_security_key(key))
@@ -190,6 +193,7 @@ impl FileAccess for AllowedFiles {
             )));
         }
 
+        // Every broker's log directory has this file, so this also protects the brokers in other processes.
         let is_log_directory = |directory: &Path| directory.join("meta.properties").exists();
         if real.ancestors().any(is_log_directory) {
             return Err(error("it belongs to a broker's log directory; use another directory".to_owned()));
@@ -197,6 +201,8 @@ impl FileAccess for AllowedFiles {
         Ok(real)
     }
 
+    /// Checks that a client with these keys may use the worker's AWS role, a keytab or a ticket cache with its
+    /// bootstrap servers. An error names its key with `prefix`.
     fn check_login(&self, prefix: &str, client: &Properties) -> Result<(), ConfigError> {
         self.logins.check(prefix, client)
     }

@@ -19,6 +19,7 @@ const BROKERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Checks the transforms that route records and a source's `topic.creation.*` configs, without a request to the
 /// brokers.
 pub(crate) fn check(plugins: &Plugins, direction: ConnectorType, properties: &Properties) -> Vec<ConfigError> {
+    // `stages` lists the transforms and predicates, each with the prefix of its keys.
     let transforms = stages(properties).into_iter().filter(|(_, kind, _)| *kind == PluginType::Transformation);
     let mut errors = Vec::new();
     let mut last_route = None;
@@ -37,12 +38,14 @@ pub(crate) fn check(plugins: &Plugins, direction: ConnectorType, properties: &Pr
     errors
 }
 
-/// Finds replication factors with which no topic can be created. Brokers that are down count.
+/// Finds replication factors that exceed the number of brokers, for the dead letter queue and for the topics that a
+/// source creates. Fenced brokers count as brokers.
 pub(crate) async fn check_replicas(
     settings: &TaskSettings,
     direction: ConnectorType,
     properties: &Properties,
 ) -> Vec<ConfigError> {
+    // `topic_creation` is the worker's `topic.creation.enable`.
     let creates_topics = direction == ConnectorType::Source && settings.topic_creation;
     let mut errors = Vec::new();
     for (key, value) in properties {
@@ -52,9 +55,11 @@ pub(crate) async fn check_replicas(
                 Some(name) if !name.trim().is_empty() => Some(name),
                 _ => continue,
             },
+            // A source that writes to one topic may name it in the key `topic`.
             Some(group) if creates_topics && group.starts_with("topic.creation.") => properties.get("topic"),
             _ => continue,
         };
+        // A factor of 1 fits any cluster, and -1 selects the brokers' default, so neither needs a request.
         let Some(factor) = value.trim().parse::<usize>().ok().filter(|factor| *factor > 1) else { continue };
         // Without a response, the result is unknown. The task reports any failure later.
         let Ok(admin) = settings.admin(properties).map(|admin| admin.within(BROKERS_TIMEOUT)) else { break };
@@ -62,6 +67,7 @@ pub(crate) async fn check_replicas(
         let Ok(cluster) = admin.describe_cluster(include_fenced).await else { break };
         let brokers = cluster.nodes.len();
         // The factor has no effect on a topic that exists. A topic whose name is unknown may have to be created.
+        // `Ok(None)` means that the topic does not exist. A failed lookup gives no warning.
         let is_missing = match topic {
             Some(topic) => matches!(partition_count(&admin, topic.trim()).await, Ok(None)),
             None => true,

@@ -42,9 +42,9 @@ impl Catalog {
         warnings
     }
 
-    /// A config provider returns a file's final line break, as in Apache Kafka, and a password is never trimmed.
-    /// Warns of each secret of one line that has such a break. `written` has the placeholders, and `resolved` their
-    /// values.
+    /// Warns of each one-line secret from a config provider that ends with a line break. A provider returns a file's
+    /// final line break, as in Apache Kafka, and a password is never trimmed. `written` has the placeholders, and
+    /// `resolved` has their values.
     fn line_break_advice(&self, written: &Properties, resolved: &Properties) -> Vec<ConfigError> {
         const MESSAGE: &str = "its file ends with a line break, which becomes part of the secret; write the file with \
             `printf %s`";
@@ -68,13 +68,16 @@ impl Catalog {
             return Vec::new();
         };
 
+        // This checks the transforms that route records and the `topic.creation.*` keys, without a request to the
+        // brokers.
         let mut advice = first_record::check(&self.plugins, direction, &given);
         advice.extend(connector.advice(&ConnectorContext::new(&name, config, self.files.clone())).await);
         advice.extend(self.compatibility_advice(&given));
         // The identity is the certificate that clients inherit with `vltava.identity.dir`, unless their overrides drop
         // it.
         advice.extend(Client::ALL.into_iter().filter_map(|client| self.settings.lost_identity(client, &given)));
-        // The client's overrides are used only after they have passed the check.
+        // `check_replicas` asks the brokers for replication factors with which no topic can be created. It uses the
+        // connector's client overrides, so it runs only if `check_pipeline` finds no error in the configuration.
         let has_factor = given.keys().any(|key| key.ends_with(".replication.factor"));
         if has_factor && check_pipeline(&self.settings, &self.plugins, &*self.files, &*connector, &given).is_empty() {
             advice.extend(first_record::check_replicas(&self.settings, direction, &given).await);
@@ -82,14 +85,15 @@ impl Catalog {
         advice
     }
 
-    /// What a format needs to follow migrations. Only with the level NONE does a registry accept all their schemas.
-    /// It concerns only a database capture with `auto.repair=true`.
+    /// Advice on the converters of a database capture with `auto.repair=true`, which must follow the migrations of its
+    /// tables. Only with the compatibility level NONE does a Schema Registry accept all their schemas.
     fn compatibility_advice(&self, given: &Properties) -> Option<ConfigError> {
         let uses_registry = |key: &&str| {
             let class = given.get(*key).map_or_else(|| self.settings.converter(key), String::as_str).to_lowercase();
             ["avro", "protobuf", "jsonschema", "json-schema"].iter().any(|format| class.contains(format))
         };
         given.get("auto.repair").filter(|value| value.trim().eq_ignore_ascii_case("true"))?;
+        // The values are JSON without schemas.
         if self.settings.omits_schemas(given) {
             let message = "a SQL sink follows a column's new type only with `value.converter.schemas.enable=true`";
             return Some(ConfigError::new("auto.repair", message));
@@ -101,14 +105,16 @@ impl Catalog {
         Some(ConfigError::new("auto.repair", message))
     }
 
-    /// The same without resolving placeholders. `scrub` removes the secrets from a message.
+    /// The warnings of `key_warnings` about unknown and ineffective keys. It resolves no placeholders. `scrub` removes
+    /// the secrets from a message.
     pub(crate) fn key_warnings_of(&self, given: &Properties, scrub: &dyn Fn(&str) -> String) -> Properties {
         let Ok(connector) = self.connector(given) else { return Properties::new() };
         let mut rules = self.stage_rules(given);
         let description = connector.description();
         // Parsing without definitions only gives access to the raw values.
         self.add_common_rules(&mut rules, &*connector, &Config::parse(&[], given).unwrap_or_default());
-        // A source that reads topics uses the consumer's keys, whatever the worker does.
+        // `other_keys` are the patterns that the connector reads without defining them. They do have an effect: a
+        // source that reads topics uses the consumer's keys, whatever the worker does.
         rules.ineffective.retain(|(pattern, _)| !description.other_keys.contains(pattern));
         let keys = [description.keys, common_keys(connector.connector_type())].concat();
         let ineffective_own =
@@ -116,7 +122,8 @@ impl Catalog {
         rules.ineffective.extend(ineffective_own.into_iter().map(|error| (error.key, scrub(&error.message))));
         rules.defined.extend(keys);
         rules.read.extend(description.other_keys);
-        // If the operator restricts the servers, sending the worker's secret to another one is an error instead.
+        // An override that would send a secret of the worker to another server gets a warning. If the operator
+        // restricts the servers, it is an error instead.
         if !self.settings.restricts_secrets() {
             let secrets = Client::ALL.map(|client| self.settings.check_inherited_secret(client, given).err());
             rules.ineffective.extend(secrets.into_iter().flatten().map(|error| (error.key, scrub(&error.message))));
@@ -124,7 +131,7 @@ impl Catalog {
         rules.check(given)
     }
 
-    /// The same for the keys of the worker's own converters.
+    /// The warnings about the keys of the worker's own converters.
     pub(crate) fn converter_warnings(&self, worker: &Properties) -> Properties {
         let mut given = worker.clone();
         given.retain(|key, _| CONVERTERS.iter().any(|(prefix, _)| key.starts_with(&format!("{prefix}."))));
@@ -132,18 +139,22 @@ impl Catalog {
         self.stage_rules(&classes.into()).check(&given)
     }
 
-    /// The rules for the converters, transforms and predicates that `given` names.
+    /// The rules for the keys of the stages, which are the converters, transforms and predicates that the connector
+    /// configuration `given` names.
     fn stage_rules(&self, given: &Properties) -> Rules {
+        // These are the keys that each stage's plug-in defines, with the stage's prefix.
         let defined = self.stage_keys(given).into_iter().map(|(_, key)| key).collect();
         let mut rules = Rules { defined, ..Rules::default() };
         // Each entry has the type of a plug-in, the key that names its class, and the prefix of its own keys.
         let mut plugins = Vec::from(CONVERTERS.map(|(key, kind)| (kind, key.to_owned(), key.to_owned())));
+        // `stages` has the aliases that `transforms` and `predicates` list, with prefixes such as `transforms.ALIAS`.
         for (_, kind, prefix) in stages(given) {
             rules.read.push(format!("{prefix}.type"));
             if let Some(alias) = prefix.strip_prefix("predicates.") {
                 let is_used = given.iter().any(|(key, value)| key.ends_with(".predicate") && value.trim() == alias);
                 rules.needs(&format!("{prefix}.type"), is_used, "a transform names this predicate");
             } else {
+                // The worker itself reads these two keys, which make a transform depend on a predicate.
                 rules.read.extend(["predicate", "negate"].map(|name| format!("{prefix}.{name}")));
             }
             plugins.push((kind, format!("{prefix}.type"), prefix));
@@ -151,12 +162,15 @@ impl Catalog {
         for (kind, class_key, prefix) in plugins {
             let class = given.get(&class_key).map_or("", |class| class.trim());
             match self.plugins.description(kind, class) {
+                // `other_keys` are the patterns of keys that the plug-in reads without defining them.
                 Ok(plugin) => rules.read.extend(plugin.other_keys.iter().map(|key| format!("{prefix}.{key}"))),
                 Err(_) if class.is_empty() => {
-                    // Without its own class, a connector uses the worker's converter with the worker's keys.
+                    // Without its own class, a connector uses the worker's converter with the worker's keys, so its
+                    // keys under this prefix have no effect. Nor do those of a transform or a predicate without a
+                    // class.
                     rules.needs(&format!("{prefix}.*"), false, &format!("the connector also sets `{class_key}`"));
                 }
-                // An unknown class is an error already.
+                // The validation reports an unknown class as an error, so the keys under its prefix get no warnings.
                 Err(_) => rules.read.push(format!("{prefix}.*")),
             }
         }
@@ -226,6 +240,7 @@ impl Rules {
         if let Some(key) = key {
             return key.ignored.as_ref().map(|reason| format!("this key has no effect: {reason}"));
         }
+        // The client itself knows which keys such as `producer.override.acks` take effect.
         if let Some((client, rest)) = Client::of_key(name)
             && let Some(key) = rest.strip_prefix("override.")
         {

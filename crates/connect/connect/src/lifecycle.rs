@@ -1,4 +1,6 @@
 //! Runs the herder alone or as a member of its group, and stops it.
+//!
+//! The herder holds the worker's connectors and runs its jobs. A job is a connector or one of its tasks.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,6 +20,7 @@ const SESSION_KEY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Runs a worker until `setup.stop`. It fails only on errors that the operator must fix.
 pub(crate) async fn run(setup: Setup) -> Result<(), WorkerError> {
+    // The probe is an admin client that checks whether the cluster has become a standby or has had a loss.
     let mut probe = Probe::new(&setup.config).map_err(WorkerError::config)?;
     // The worker reports its conditions, its current problems, to the brokers. This group's ACLs decide who sees them.
     let owner = Owner::Group(setup.config.owner_group().to_owned());
@@ -33,6 +36,7 @@ pub(crate) async fn run(setup: Setup) -> Result<(), WorkerError> {
 /// then lack records that this herder has read, so the next one reads them again.
 /// A standby's internal topics are read-only copies that a mirror maintains. A loss is a restore or a failover.
 async fn run_herder(setup: &Setup, probe: &mut Probe) -> Result<(), WorkerError> {
+    // This reads the internal topics, if the worker has any, and yields `None` if the worker is stopped first.
     let Some(herder) = setup.stop.run_until_cancelled(open_with_retries(setup, probe)).await else { return Ok(()) };
     let herder = Arc::new(herder.map_err(|error| {
         setup.health.send_replace(Health::Unhealthy(error.to_string()));
@@ -48,10 +52,14 @@ async fn run_herder(setup: &Setup, probe: &mut Probe) -> Result<(), WorkerError>
                 replaced = until_interrupted(setup, probe, &herder) => replaced,
                 never = run_alone(&herder) => match never {},
             };
+            // `owned` returns all jobs that run or are still stopping on this worker.
             herder.jobs.stop(&herder.jobs.owned()).await;
-            // Without internal topics, there is no standby, so any other outcome is the request to stop.
+            // A standalone worker has no internal topics, so it sees no standby. The only other outcome is the request
+            // to stop.
             let Some(Replaced::Loss(signal)) = replaced else { return Ok(()) };
             tracing::info!("the cluster has another id; restarting the tasks");
+            // The signal is the value by whose change the probe recognizes a loss, here the cluster id. The new one is
+            // stored, or the probe would find the same loss again.
             *herder.environment.loss_signal.lock() = signal;
         }
     }
@@ -59,12 +67,14 @@ async fn run_herder(setup: &Setup, probe: &mut Probe) -> Result<(), WorkerError>
     let member = Member::new(herder.clone()).map_err(WorkerError::config)?;
     let replaced = tokio::select! {
         replaced = until_interrupted(setup, probe, &herder) => replaced,
-        // `keep_writing` never returns.
+        // `keep_writing` writes the jobs' statuses to the status topic, and never returns.
         () = herder.statuses.keep_writing(&setup.conditions) => None,
         never = renew_session_keys(&herder) => match never {},
         never = member.run() => match never {},
     };
 
+    // `leave` stops all jobs and leaves the group. Their last statuses are flushed only at a stop, and on a best-effort
+    // basis.
     if setup.stop.is_cancelled() {
         member.leave().await;
         let _ = timeout(FLUSH_TIMEOUT, herder.statuses.flush()).await;

@@ -50,6 +50,7 @@ pub(crate) async fn list(environment: &TaskEnvironment, name: &str, properties: 
             }
         }
     } else {
+        // An offset is an error if its stored value cannot be read.
         for (partition, offset) in source_offsets(environment, name, properties).await?.all() {
             offsets.push(json!({ "partition": partition, "offset": offset? }));
         }
@@ -173,7 +174,8 @@ impl Group {
         Ok(Group { admin: settings.admin(properties)?, id: settings.sink_group(name, properties) })
     }
 
-    /// Commits the offsets that are `Some`, and deletes the others.
+    /// Commits the offsets that are `Some`, and deletes the others. This is not atomic: it sends both requests before
+    /// it returns the first error, and the changes that have succeeded stay.
     async fn alter(&self, changes: BTreeMap<TopicPartition, Option<i64>>) -> Result<()> {
         let mut set = Vec::new();
         let mut removed = Vec::new();
@@ -194,6 +196,7 @@ impl Group {
         for outcome in outcomes {
             for (partition, outcome) in outcome.map_err(|error| self.error(&error))? {
                 match outcome {
+                    // The REST request has named this partition, so the status is 400 and not 500.
                     Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
                         return Err(invalid(format!("{partition} does not exist")));
                     }
@@ -204,6 +207,7 @@ impl Group {
         Ok(())
     }
 
+    /// Converts an error of the admin client. The codes that mean that the group has members are retriable.
     fn error(&self, error: &AdminError) -> Error {
         let active = [ErrorCode::NonEmptyGroup, ErrorCode::UnknownMemberId, ErrorCode::GroupSubscribedToTopic];
         if error.code().is_some_and(|code| active.contains(&code)) {

@@ -265,6 +265,7 @@ impl Plugins {
     }
 
     /// The plug-in of one of these types with this name. The error is a message with the most likely remedy.
+    /// `kinds` must not be empty, and its types must share one suffix, as sources and sinks do.
     fn find(&self, kinds: &[PluginType], name: &str) -> Result<&Plugin, String> {
         let candidates = self.plugins.iter().filter(|plugin| kinds.contains(&plugin.kind));
         let name = name.trim();
@@ -275,6 +276,7 @@ impl Plugins {
         // The type as a message names it, such as "header converter".
         let noun = suffix.to_lowercase().replace("header", "header ");
         let left_out = self.left_out.iter().find(|(class, _)| class == name || abbreviates(name, class, suffix));
+        // `left_out` lists only connectors, so it does not explain a missing plug-in of another type.
         if let Some((_, feature)) = left_out.filter(|_| noun == "connector") {
             return Err(format!("this build lacks `{name}`; build Vltava with the Cargo feature `{feature}`"));
         }

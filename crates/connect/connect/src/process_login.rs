@@ -15,8 +15,8 @@ const JAAS: &str = "sasl.jaas.config";
 pub(crate) struct AllowedLogins {
     /// The listed servers, and those that the worker itself connects to.
     servers: Vec<String>,
-    /// The operator's values of `sasl.jaas.config`. Only these may use a default file, because another value could
-    /// select the system's keytab, or another principal in it. `None` is a client without that key.
+    /// The operator's values of `sasl.jaas.config`. Only these may use the default keytab or ticket cache, because
+    /// another value could select the system's keytab, or another principal in it. `None` is a client without that key.
     logins: Vec<Option<String>>,
 }
 

@@ -94,7 +94,8 @@ impl Providers {
         Ok(pairs.pop().unwrap_or_default().1)
     }
 
-    /// Serves a provider's query: an environment variable, the real path of a file, or a file's content.
+    /// Serves a provider's query: an environment variable, the real path of a file, or a file's content. A provider
+    /// requests the real path to check that a symbolic link does not lead out of its allowed paths.
     fn read(&self, place: Elsewhere<'_>) -> Result<Vec<u8>, String> {
         match place {
             Elsewhere::Variable(name) => {
@@ -103,6 +104,8 @@ impl Providers {
             Elsewhere::Target(path) => Ok(target(path)?.into_os_string().into_encoded_bytes()),
             Elsewhere::File(path) => {
                 let file = target(path)?;
+                // Both paths are compared without symbolic links. A denied path that cannot be resolved is taken as it
+                // is.
                 if self.denied.iter().any(|denied| file.starts_with(target(denied).as_ref().unwrap_or(denied))) {
                     return Err(format!("{} is among the files that connectors may not read", path.display()));
                 }

@@ -54,7 +54,7 @@ pub(crate) struct NewConnector {
 
 impl NewConnector {
     /// Reads `{name, config, initial_state}`.
-    /// Without `name`, it takes the name in `config`.
+    /// Without `name`, it takes the name in `config`. If both are missing, the name is empty, which validation rejects.
     pub(crate) fn parse(body: &Value) -> ApiResult<NewConnector> {
         if !body["config"].is_object() {
             return Err(ApiError::invalid(r#"Expected {"name": NAME, "config": {"connector.class": CLASS, ...}}"#));

@@ -1,4 +1,6 @@
 //! Bounded caches of work that depends only on a schema.
+//!
+//! A *stage* is a converter or a transform that records pass through.
 
 use std::collections::hash_map::Entry;
 
@@ -86,7 +88,8 @@ impl ParsedSchemas {
         ParsedSchemas { entries: HashMap::default(), capacity, text_bytes: 0 }
     }
 
-    /// The cache's copy of `text`, and its schema.
+    /// The cache's copy of `text`, and its schema, which is `None` for JSON's `null`.
+    /// A caller can keep that copy to recognize the same schema in the next record without a lookup.
     pub(crate) fn get(&mut self, text: &[u8]) -> Result<(Bytes, Option<Schema>)> {
         if let Some((text, schema)) = self.entries.get_key_value(text) {
             return Ok((text.clone(), schema.clone()));
@@ -94,6 +97,7 @@ impl ParsedSchemas {
         // The copy keeps the schema from holding on to the buffer of a whole fetch.
         let text = Bytes::copy_from_slice(text);
         let schema = json::parse_schema(&text)?;
+        // A full cache is emptied, which needs no record of when each schema was used.
         if self.entries.len() >= self.capacity || self.text_bytes + text.len() > MAX_TEXT_BYTES {
             self.entries.clear();
             self.text_bytes = 0;

@@ -6,7 +6,7 @@ use config::secrets::{self, MASK};
 use connect_api::{ConfigError, Key, KeyType, Properties};
 use types::SharedSort;
 
-/// A shorter secret is masked in a message only where it is quoted, because it occurs in other words by chance.
+/// A shorter secret is masked in a message only in backticks, because it occurs in other words by chance.
 const MIN_BARE_SECRET_BYTES: usize = 4;
 
 /// Masks the configurations of one connector.
@@ -59,6 +59,7 @@ impl Secrets {
     /// whole.
     pub(crate) fn scrub(&self, message: &str) -> String {
         let mut longest_first: Vec<&String> = self.0.iter().collect();
+        // This sorts like `sort_by_key`, but all callers share its compiled code.
         longest_first.shared_sort_by_key(|secret| std::cmp::Reverse(secret.len()));
         longest_first.into_iter().fold(message.to_owned(), |message, secret| {
             if secret.len() >= MIN_BARE_SECRET_BYTES {

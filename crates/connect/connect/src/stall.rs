@@ -32,9 +32,11 @@ pub(crate) async fn watch<T>(
     work.await
 }
 
-/// Runs beside a call that may wait for data without a limit. Holds a condition while the call has not been idle for
-/// `stall_timeout`.
-/// `was_idle` returns whether the call has waited for data since the last check.
+/// Watches a call, such as a source's `poll`, that may wait for data without a limit, so that a plain timeout cannot
+/// tell a hang from an idle source. Raises a condition while the call has not been idle for `stall_timeout`.
+///
+/// `was_idle` returns whether the call has waited for data since the last check. This future never completes: the
+/// caller polls it beside the call, and drops it afterwards, which clears the condition.
 pub(crate) async fn watch_unless_idle(
     conditions: &Conditions,
     stall_timeout: Duration,
@@ -44,12 +46,14 @@ pub(crate) async fn watch_unless_idle(
     let mut idle_at = Instant::now();
     let mut raiser = None;
     loop {
+        // `was_idle` is only sampled, so the condition starts and ends up to one such interval late.
         sleep(stall_timeout / 4).await;
         if was_idle() {
             idle_at = Instant::now();
             // Dropping the raiser clears the condition.
             raiser = None;
         } else if raiser.is_none() && idle_at.elapsed() >= stall_timeout {
+            // `raise_now` announces the condition without a delay, and `since` dates it back to the last idle check.
             raiser.insert(conditions.raiser()).raise_now(condition().since(ms_before_now(idle_at.elapsed())));
         }
     }
@@ -95,6 +99,7 @@ fn ms_before_now(time: Duration) -> i64 {
 /// The conditions of a worker.
 pub(crate) fn new_conditions(url: &str) -> Conditions {
     let conditions = Conditions::new(&format!("Connect worker {url}"), clock(), random());
+    // The messages of conditions can use the placeholder `{url}`.
     conditions.set_value("url", url);
     conditions
 }

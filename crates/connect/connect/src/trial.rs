@@ -53,6 +53,7 @@ pub async fn try_connector(
     let mut properties = properties.clone();
     let name = properties.entry("name".to_owned()).or_insert_with(|| "trial".to_owned()).clone();
 
+    // For an existing connector, `validate` replaces masked values with its stored secrets. A trial has none.
     let no_stored_secrets = Properties::new();
     let report = catalog.validate(&mut properties, &no_stored_secrets).await.map_err(Error::fatal)?;
     // The last line of the message refers to the REST API.
@@ -109,12 +110,14 @@ async fn poll_source(
     mut deadline: Instant,
 ) -> Result<Vec<Record>> {
     let start = async {
+        // The connector splits its work for at most one task, and returns that task's own keys.
         let Some(task_keys) = connector.tasks(&context, 1).await?.into_iter().next() else {
             return Err(Error::failed("the connector has no work for a task"));
         };
         let properties = context.config.properties().clone().into_iter().chain(task_keys).collect();
         context.config = Config::parse(&connector.description().keys, &properties).map_err(joined)?;
         let host = TrialHost { settings: settings.clone(), connector: context.clone() };
+        // The task has the number 0. With `is_trial`, it must change nothing in the other system.
         let mut context = TaskContext::new(context, 0, Arc::new(host));
         context.is_trial = true;
         connector.start(context).await
@@ -146,6 +149,7 @@ async fn read_topics(
     count: usize,
     mut deadline: Instant,
 ) -> Result<Vec<ConsumerRecord>> {
+    // These are the worker's consumer settings with the connector's overrides.
     let mut properties = settings.client_properties(Client::Consumer, config.properties());
     // Without a group, the consumer cannot disturb a running sink or its offsets.
     properties.retain(|key, _| !key.starts_with("group."));
@@ -153,14 +157,17 @@ async fn read_topics(
         [("auto.offset.reset", "earliest"), ("allow.auto.create.topics", "false"), ("enable.auto.commit", "false")];
     properties.extend(fixed.map(|(key, value)| (key.to_owned(), value.to_owned())));
 
+    // `.0` is the configuration without the warnings about its keys.
     let mut consumer =
         Consumer::new(ConsumerConfig::from_properties(properties).map_err(Error::fatal)?.0).map_err(Error::fatal)?;
+    // Each call of this admin client times out after the time that is left now.
     let admin = consumer.admin().within(deadline - Instant::now());
 
     let mut topics: Vec<String> = config.list("topics").into_iter().map(str::to_owned).collect();
     if let Some(pattern) = config.get("topics.regex") {
         let pattern = Pattern::new(pattern).map_err(Error::fatal)?;
         let listed = admin.list_topics().await.map_err(Error::failed)?.into_iter().filter(|topic| !topic.is_internal);
+        // `matches` fails only at its limit on backtracking. Such a topic is not sampled.
         topics.extend(listed.map(|topic| topic.name).filter(|name| pattern.matches(name).unwrap_or(false)));
     }
 

@@ -46,8 +46,9 @@ pub(crate) struct Report {
 }
 
 impl Catalog {
-    /// Replaces the masks in `config` with the `stored` secrets, and finds the errors. An unknown class fails with 400.
-    /// A mask is the text that the REST API shows instead of a secret, which a client may send back unchanged.
+    /// Replaces the masks in `config` with the secrets from `stored`, the configuration of the existing connector, and
+    /// finds the errors. A mask is the text that the REST API shows instead of a secret, which a client may send back
+    /// unchanged. An unknown class or an oversized configuration fails with 400. Other errors are in the report.
     pub(crate) async fn validate(&self, config: &mut Properties, stored: &Properties) -> ApiResult<Report> {
         if config.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > MAX_CONFIG_BYTES {
             let remedy = "move long values into files, and refer to them through a config provider";
@@ -56,16 +57,19 @@ impl Catalog {
 
         let connector = self.connector(config).map_err(ApiError::invalid)?;
         let masker = self.masker(config);
+        // A mask without a stored value is an error.
         let mut errors = masker.unmask(config, stored);
         let mut secrets = masker.secrets(config);
-        // This replaces the placeholders of config providers. With a secret missing, further checks would mislead.
+        // This replaces the placeholders of config providers, and adds their values to `secrets`. With a secret
+        // missing, further checks would mislead.
         match self.providers.resolve(config, &mut secrets).await {
             Ok(resolved) if errors.is_empty() => errors = self.check(&*connector, &resolved).await,
             Ok(_) => {}
             Err(unresolved) => errors.extend(unresolved),
         }
 
-        // A source may run fewer tasks than `tasks.max`, so it is checked when it has generated them.
+        // A sink gets `tasks.max` copies of the configuration. A source may run fewer tasks, so their total size is
+        // checked only when it has generated them.
         if errors.is_empty() && connector.connector_type() == ConnectorType::Sink {
             let tasks = config.get("tasks.max").and_then(|count| count.trim().parse().ok()).unwrap_or(1);
             errors.extend(check_task_bytes(json_bytes(config).saturating_mul(tasks)).err());

@@ -41,6 +41,7 @@ pub struct Worker {
 impl Worker {
     /// Opens the REST API and returns. The worker connects to the cluster in the background, for as long as it takes.
     pub async fn start(config: WorkerConfig, plugins: Plugins) -> Result<Worker, WorkerError> {
+        // The catalog has the plug-ins and the config providers, and limits the files that connectors may use.
         let catalog = Arc::new(Catalog::new(&config, plugins).await?);
         for (key, warning) in catalog.converter_warnings(config.values.properties()) {
             tracing::warn!(key, warning, "check the worker's configuration");
@@ -50,8 +51,11 @@ impl Worker {
         let access = config.http.access().map_err(WorkerError::config)?;
         let bound = Server::bind(config.http.server.clone()).await;
         let bound = bound.map_err(|error| WorkerError::Listen(error.to_string()))?;
+        // The admin routes are those below `/admin`. `admin.listeners` can give them a server of their own.
         let admin_bound = match &config.admin_routes {
             AdminRoutes::Apart(http) => Some(Server::bind(http.server.clone()).await),
+            // The admin routes share the main listeners, are turned off, or have invalid listener settings. In the last
+            // case, loading the configuration has produced a warning, and the worker starts without them.
             AdminRoutes::WithOthers | AdminRoutes::Nowhere | AdminRoutes::Unusable(_) => None,
         };
         let admin_bound = admin_bound.transpose().map_err(|error| WorkerError::Listen(error.to_string()))?;
@@ -63,10 +67,12 @@ impl Worker {
         let conditions = stall::new_conditions(&url);
         let printed = conditions.clone();
         config.metrics.collect_with(move |page| printed.print(page));
+        // `stop` requests an orderly shutdown. `killed` aborts the herder's jobs when the `Worker` is dropped.
         let stop = CancellationToken::new();
         let killed = CancellationToken::new();
         let health = watch::Sender::new(Health::Starting("Worker is still starting up.".to_owned()));
-        // The REST API starts before the herder exists. It receives the herder here once the stores are open.
+        // The REST API starts before the herder exists. It receives the herder here once the stores for configurations,
+        // offsets and statuses are open.
         let (opened, herders) = watch::channel(None);
         let service = Arc::new(Service::new(config.clone(), catalog.clone(), health.subscribe(), herders));
         let routes =
@@ -75,6 +81,8 @@ impl Worker {
             admin_bound.map(|bound| bound.serve(rest::router(service.clone(), Routes::Admin), access.clone()));
         let server = bound.serve(rest::router(service.clone(), routes), access);
 
+        // `lifecycle::run` creates the herder from this, and runs it until it stops or fails. The reporter sends the
+        // entries of the activity log.
         let setup = Setup {
             config,
             catalog,
@@ -141,6 +149,7 @@ impl Worker {
         let is_transient = |status: StatusCode| status == StatusCode::CONFLICT || status.is_server_error();
         let mut attempts = 1;
         loop {
+            // `Declare` has the group's leader create or replace the connector.
             match herder.on_leader(&new.name, Internal::Declare(body.clone())).await {
                 Err(error) if is_transient(error.status) && attempts < MAX_CREATE_ATTEMPTS => attempts += 1,
                 outcome => return outcome.map_err(rejected),

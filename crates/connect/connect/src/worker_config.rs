@@ -233,11 +233,13 @@ impl WorkerConfig {
         Ok((config, warnings))
     }
 
-    /// Builds the configuration from resolved properties, which already include the keys of `expansion`.
+    /// Builds the configuration from resolved properties. They already include the keys of `expansion`, which the
+    /// worker inherits from the certificate directory `vltava.identity.dir`.
     fn check(mode: Mode, given: &Properties, expansion: Expansion) -> Result<WorkerConfig, WorkerError> {
         let values =
             Config::parse(&[keys(mode), TaskSettings::keys()].concat(), given).map_err(WorkerError::of_keys)?;
-        // The client's warnings are ignored, because `unknown_keys` reports for the whole file.
+        // `AdminConfig` parses the worker's connection to the cluster. Its warnings are ignored, because `unknown_keys`
+        // reports for the whole file.
         let (mut admin, _) = AdminConfig::from_properties(values.properties()).map_err(WorkerError::config)?;
         if admin.client.client_id.is_empty() {
             admin.client.client_id = format!("{}-worker", values.get("group.id").unwrap_or("connect"));
@@ -247,8 +249,9 @@ impl WorkerConfig {
         let mut http =
             HttpSettings::from_properties(Service::Connect, values.properties(), DEFAULT_LISTENER, &admin.client)
                 .map_err(WorkerError::config)?;
-        // Clients of tasks may have their own connection keys, such as `producer.sasl.*`. The login checks cover those
-        // too.
+        // The producers, consumers and admin clients of tasks may have their own connection keys, such as
+        // `producer.sasl.*`. `include_client` adds such a client to the logins that `--check` tries. The empty
+        // properties stand for a connector without overrides.
         for client in Client::ALL {
             if let Ok((config, _)) = AdminConfig::from_properties(tasks.client_properties(client, &Properties::new())) {
                 http.include_client(values.properties(), client.prefix(), &config.client);
@@ -333,6 +336,7 @@ impl WorkerConfig {
 
     /// The files that config providers must not read for a connector.
     pub(crate) fn private_files(&self) -> Vec<PathBuf> {
+        // `named_files` returns the paths in keys such as a key store's location, or in a login module's options.
         let named = self.values.properties().iter().flat_map(|(key, value)| crate::files::named_files(key, value));
         let identity = Identity::of(self.values.properties()).map(|identity| identity.directory().to_owned());
         let further = identity.into_iter().chain(self.properties_file.clone()).chain(self.denied_paths.clone());

@@ -66,8 +66,9 @@ pub async fn client_config(
         .map_err(|error| ConfigError::new(mode_key, error))
 }
 
-/// Checks that a connector may use the files and the login in a Kafka client's keys. Errors name a key with `prefix`.
-/// It replaces the paths in `*.location` and `*.file` keys by their resolved form.
+/// Checks that a connector may use the files and the login in a Kafka client's keys. `files` has the worker's rules for
+/// them. It replaces the paths in `*.location` and `*.file` keys by their resolved form, which has no symbolic links.
+/// `prefix` is what precedes these keys in the connector's configuration, and only serves the errors.
 pub fn check_client_files(
     prefix: &str,
     properties: &mut Properties,
@@ -77,6 +78,7 @@ pub fn check_client_files(
     files.check_login(prefix, properties)?;
     for (key, value) in properties {
         let name = format!("{prefix}{key}");
+        // `kerberos_file` returns the path if the key names a keytab or a ticket cache.
         if let Some(keytab) = kerberos_file(key, value) {
             // `resolve` fails for a file that the operator does not allow. Only that check matters here.
             files.resolve(&name, keytab)?;
@@ -131,6 +133,7 @@ pub async fn identity(tls: TlsFiles<'_>, files: &dyn FileAccess) -> Result<Optio
     } else if let Some(key) = PrivateKeyDer::try_from(key.clone()).ok().filter(|_| is_pem(&chain)) {
         store::roots_of_pem(&chain).map(|chain| Identity { chain, key })
     } else {
+        // The key is decrypted with the store's password.
         let separate_key_password = None;
         store::identity(&key, StoreKind::Java, tls.key_password, separate_key_password)
     };

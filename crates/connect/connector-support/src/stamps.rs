@@ -11,7 +11,7 @@ use crate::inexact;
 
 /// Marks the metadata of an offset as a stamp, which has the form `target-1 ID TARGET`.
 const PREFIX: &str = "target-1 ";
-/// A full list is emptied.
+/// A map with this many entries is cleared before the next change, which bounds its memory.
 const MAX_KNOWN: usize = 4096;
 
 #[derive(Default)]
@@ -32,7 +32,8 @@ fn insert(map: &mut HashMap<String, String>, key: &str, value: &str) {
 }
 
 impl Stamps {
-    /// Reads the metadata of a partition that the task has got. What the task has seen itself is newer.
+    /// Reads the stamp in the committed offset of a newly assigned partition. A target or an id that the task already
+    /// knows is newer, and stays.
     pub fn open(&mut self, partition: &TopicPartition, committed: &CommittedOffset) {
         // A tool that resets the offset may keep the metadata. At 0, the target lacks nothing.
         let stamp = committed.metadata.strip_prefix(PREFIX).filter(|_| committed.offset > 0);
@@ -56,7 +57,9 @@ impl Stamps {
         insert(&mut self.targets, topic, target);
     }
 
-    /// Records a target's current id, and reports if it differs from the known one. An alias or a view has none.
+    /// Records the current id of a target, which is the index or collection that the sink writes to. If the id differs
+    /// from the known one, the target was replaced, which is reported. An alias or a view has no id, so `None` forgets
+    /// the known one.
     pub fn set_id(&mut self, config: &Config, target: &str, id: Option<&str>) -> Result<()> {
         let Some(id) = id else {
             self.ids.remove(target);
@@ -70,8 +73,8 @@ impl Stamps {
             if inexact::is_strict(config) {
                 return Err(inexact::failure(subject, message));
             }
-            // The worker shows this difference until a user dismisses it. `None` names no table that a snapshot could
-            // repair.
+            // The worker shows that the target may differ from the topic, until a user dismisses the report. `None`
+            // says that no new snapshot of a captured database table can repair this.
             config.warnings().copy_differs(&subject, None, message);
         }
         insert(&mut self.ids, target, id);

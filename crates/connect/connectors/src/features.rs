@@ -24,13 +24,14 @@ pub fn left_out() -> Vec<LeftOut> {
         (cfg!(feature = "mongodb"), LeftOut { names: MONGO_SINK_NAMES, feature: "mongodb" }),
         (cfg!(feature = "mongodb"), LeftOut { names: MONGO_SOURCE_NAMES, feature: "mongodb" }),
         (cfg!(feature = "s3"), LeftOut { names: S3_SINK_NAMES, feature: "s3" }),
+        // The binary's feature `sql` turns on this crate's feature `query`.
         (cfg!(feature = "query"), LeftOut { names: SQL_QUERY_NAMES, feature: "sql" }),
     ];
     optional.into_iter().filter(|(is_built, _)| !is_built).map(|(_, connector)| connector).collect()
 }
 
-/// An error for each key in `table` whose value is not among the supported ones beside it.
-/// An empty list supports no value, and the message suggests the first of any other.
+/// An error for each key in `table` that is set to none of the supported values beside it. The message suggests the
+/// first supported value. A key with an empty list must not be set at all.
 pub(crate) fn unsupported_keys(config: &Config, table: &[(&str, &[&str])]) -> Vec<ConfigError> {
     let check = |(key, supported): &(&str, &[&str])| {
         let value = config.get(key)?.trim();

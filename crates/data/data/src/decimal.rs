@@ -208,7 +208,7 @@ pub(crate) fn is_printed_differently(text: &str, double: f64) -> bool {
 pub fn keeps_digits_with(text: &str, double: f64, print: impl FnOnce(f64) -> String) -> bool {
     // A double that is halfway between two amounts has at most 9 decimal places, so it is a multiple of 2^-9.
     let may_be_halfway = text.len() > f64::DIGITS as usize && (double * 512.0).fract() == 0.0;
-    // An amount is a number with 1 to 8 decimal places. The limit is the size of the float in bytes.
+    // An amount is a number with 1 to 8 decimal places: one place for each byte of the float.
     keeps_digits(text, double)
         && (!may_be_halfway || !is_amount(text, size_of::<f64>()) || has_same_digits(text, &print(double)))
 }
@@ -234,9 +234,9 @@ pub fn keeps_digits<F: Copy + Into<f64> + fmt::LowerExp>(text: &str, float: F) -
     match digits.len() {
         // The text is zero, which every float holds.
         0 => true,
-        // The text must be the shortest one, or the float rounded to as many digits. In the second case, an amount
-        // (with a limit of one decimal place for each byte of the float) must also be as short as the shortest text, or
-        // be the shortest text of the float widened to a double.
+        // The text passes if it has the digits of the float's shortest text. Otherwise it must equal the float rounded
+        // to `count` digits. An amount (at most one decimal place for each byte of the float) needs more than that: it
+        // must be as short as the shortest text, or be the shortest text of the same value as an `f64`.
         count @ ..=17 => significant(&format!("{float:e}")).is_some_and(|shortest| {
             shortest == digits
                 || is_same(format!("{float:.*e}", count - 1))

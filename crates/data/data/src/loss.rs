@@ -89,8 +89,9 @@ impl Losses {
         Losses(new)
     }
 
-    /// Converts with the first of `choices` that changes nothing, or else with the first that succeeds. If none does,
-    /// the result is the first error, or `None` without choices. Each call of `convert` must undo the previous one.
+    /// Converts with the first of `choices` that notes no loss, or else with the first that succeeds. If none does,
+    /// the result is the first error, or `None` without choices. The choices are, for example, the branches of a union.
+    /// Each call of `convert` must first undo the side effects of the previous one, such as the input that it has read.
     pub fn avoid<C: Copy, T, E>(
         choices: impl Iterator<Item = C>,
         mut convert: impl FnMut(C) -> Result<T, E>,

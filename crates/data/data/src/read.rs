@@ -2,7 +2,7 @@
 //!
 //! Each row of the read, and each change that the read may lack, has [`PART_HEADER`] with the read's id. A tombstone with
 //! [`END_HEADER`] then follows in every partition. The earlier rows of a copy whose last record has no such header are no
-//! longer in the source.
+//! longer in the source. A *copy* is a table that a sink builds from the change events.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -77,13 +77,14 @@ pub struct End {
 }
 
 impl End {
-    /// Parses the value of [`END_HEADER`].
+    /// Parses the value of [`END_HEADER`]. `None` if it is not a JSON object with all five fields.
     pub fn parse(header: &[u8]) -> Option<End> {
         let content = match unwrapped(header)? {
             // A header converter has quoted the JSON object as a string, so it is parsed once more.
             Value::String(text) => serde_json::from_str(&text).ok()?,
             content => content,
         };
+        // A member of `source` whose value is not a string is left out.
         let member = |(name, value): (&String, &Value)| Some((name.clone(), value.as_str()?.to_owned()));
         Some(End {
             id: content["id"].as_i64()?,

@@ -69,7 +69,8 @@ pub fn days_of([year, month, day]: [i64; 3]) -> Option<i32> {
     (date.duration_since(EPOCH).as_secs() / SECONDS_PER_DAY).try_into().ok()
 }
 
-/// Appends a date or a time. Appends nothing and returns `None` if the value is beyond the calendar or the day.
+/// Appends a value of this kind as ISO 8601 text. Appends nothing and returns `None` for a year outside 0 to 9999, or
+/// for a time that is not within one day.
 pub fn write(kind: Temporal, value: i64, out: &mut Vec<u8>) -> Option<()> {
     let (seconds, nanos) = match kind.unit_nanos() {
         // Only a date has a unit above a second.
@@ -92,6 +93,7 @@ pub fn write(kind: Temporal, value: i64, out: &mut Vec<u8>) -> Option<()> {
     if kind != Temporal::Date {
         out.push(b'T');
         write_clock(second_of_day, nanos, out);
+        // A `Timestamp` is an instant, which is written in UTC. A `LocalTimestamp` has no time zone.
         if matches!(kind, Temporal::Timestamp(_)) {
             out.push(b'Z');
         }

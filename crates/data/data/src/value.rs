@@ -167,12 +167,14 @@ impl Display for Value {
             Value::Map(entries) => {
                 list(out, ["{", ", ", "}"], entries.iter().map(|(key, value)| (Some(key as &dyn Display), value)))
             }
+            // Connect's `Struct.toString()` omits null fields, and has no space after a comma.
             Value::Struct(Struct { schema, values }) => {
                 let present = schema.fields().iter().zip(values).filter(|(_, value)| !value.is_null());
                 let named = present.map(|(field, value)| (Some(&field.name as &dyn Display), value));
                 list(out, ["Struct{", ",", "}"], named)
             }
             Value::Decimal(decimal) => out.write_str(&decimal.to_java_string()),
+            // In Java, all three types are a `java.util.Date`, so each is printed as a date with a time.
             Value::Date(days) => java_date(out, i64::from(*days) * DAY_MS),
             Value::Time(ms) => java_date(out, i64::from(*ms)),
             Value::Timestamp(ms) => java_date(out, *ms),

@@ -36,6 +36,7 @@ impl<K: Hash + Eq, V: Clone> Cache<K, V> {
     /// text, and 0 for a cached failure. Without a `lifetime`, the entry does not expire.
     pub fn insert(&self, key: K, value: V, text_bytes: usize, lifetime: Option<Duration>) {
         let mut entries = self.0.write();
+        // `shift_remove` keeps the order of the other entries, so a replaced entry becomes the newest.
         entries.shift_remove(&key);
         let mut total = text_bytes + entries.values().map(|entry| entry.text_bytes).sum::<usize>();
         while entries.len() >= MAX_ENTRIES || total > MAX_TEXT_BYTES {

@@ -162,6 +162,7 @@ impl Codec {
     /// Like [`Self::decode_json`], but fails when an Avro or Protobuf payload expands to more than about `max_bytes`.
     pub fn decode_json_within(&self, payload: &[u8], max_bytes: usize, out: &mut Vec<u8>) -> Result<(), Error> {
         let max_bytes = max_bytes.min(MAX_DECODED_BYTES);
+        // Protobuf fields that the schema lacks are printed as base64 instead of being dropped.
         let keeps_unknown = true;
         append(out, |out| {
             let decoded = match &self.0 {
@@ -180,19 +181,21 @@ impl Codec {
         protobuf::to_json(message, payload, MAX_DECODED_BYTES, keeps_unknown, out).map_err(Error::CorruptPayload)
     }
 
-    /// Adds `@type` to the decoded object at `start`, if the first message of the file would also accept it.
-    /// Without the name, encoding that JSON again would silently produce the first message.
+    /// Adds the member `@type` (`TYPE_KEY`) with the Protobuf message's name to the JSON object in `out[start..]`, if
+    /// the first message of the file would also accept that object. The first message is the default for encoding, so
+    /// without the name, encoding that JSON again would silently produce it.
     pub(crate) fn name_message(&self, start: usize, out: &mut Vec<u8>) {
         let Format::Protobuf(file, message) = &self.0 else { return };
         let Some(first) = file.message(&[0]).filter(|first| first != message) else { return };
         let first_has_field =
             |name: &str| first.get_field_by_name(name).or_else(|| first.get_field_by_json_name(name)).is_some();
-        // This is a trial encoding, whose output and notes of changed values are discarded.
+        // This is a trial encoding at the nesting depth 0. `Losses::of` returns its result together with notes of
+        // changed values, which are discarded like the output.
         let accepts = |tree: Tree| {
             tree.as_object().is_some() && Losses::of(|| protobuf::encode(&first, &tree, 0, &mut Vec::new())).0.is_ok()
         };
-        // A field without presence is always printed. If the first message lacks one, the trial would fail and is
-        // skipped.
+        // A field without presence, for which unset means the default value, is always printed. If the first message
+        // lacks one, the trial would fail and is skipped.
         if message.fields().all(|field| protobuf::has_presence(&field) || first_has_field(field.name()))
             && tree::parse_data(&String::from_utf8_lossy(&out[start..])).is_ok_and(accepts)
         {

@@ -118,18 +118,22 @@ impl Decoder {
 
     /// Whether a subject that is named after the topic has this schema for its keys or its values. It is false if the
     /// registry does not provide that information. The result is not cached.
+    /// Callers use it to confirm that bytes which look like the wire format are not other data, such as a `long`.
     pub async fn is_of_topic(&self, id: SchemaId, topic: &str, is_key: bool) -> bool {
         let context = self.context.as_deref();
         let Ok(definition) = self.client.schema(id, context).await else { return false };
         let normalize = false;
         let has_schema = async |subject: &str| self.client.lookup(subject, &definition, normalize).await.is_ok();
         let name = format!("{}{topic}", context.unwrap_or_default());
+        // This is the subject of the default strategy, TopicNameStrategy.
         if has_schema(&format!("{name}-{}", if is_key { "key" } else { "value" })).await {
             return true;
         }
 
         let include_deleted = false;
-        // TopicRecordNameStrategy appends the record's name, which has no hyphen.
+        // The other candidates among the subjects with this prefix are the bare topic name, and those of
+        // TopicRecordNameStrategy. That appends the record's name, which has no hyphen, so a further hyphen means
+        // another topic.
         for subject in self.client.subjects(Some(&name), include_deleted).await.unwrap_or_default() {
             let record = subject.strip_prefix(&name).and_then(|rest| rest.strip_prefix('-'));
             let is_record = record.is_some_and(|record| !record.contains('-') && !["key", "value"].contains(&record));

@@ -1,4 +1,7 @@
 //! Chooses the subject and the schema id for a topic, and writes records in the wire format.
+//!
+//! A *subject* is the name under which the schema registry keeps the versions of a schema. A *context* is a namespace
+//! of subjects and schema ids. A *GUID* is an alternative to a schema's id that can be sent in a record header.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -123,6 +126,7 @@ impl Encoder {
         let writer = Writer::new(id, codec, self.options.guid_in_header.then_some(header));
         // Only the latest version can change, so other writers never expire.
         let lifetime = self.options.latest_lifetime.filter(|_| self.options.selection == Selection::Latest);
+        // The size of the schema's text counts against the cache's limit.
         self.writers.insert((topic.to_owned(), schema.cloned()), writer.clone(), selected.text_bytes(), lifetime);
         Ok(writer)
     }
@@ -148,8 +152,8 @@ impl Encoder {
         })
     }
 
-    /// The id, the GUID and the schema to write with.
-    /// `own` is the caller's schema. The GUID is `None` if the registry is too old to return one.
+    /// Queries the registry for the id, the GUID and the schema to write with. The GUID is `None` if the registry is
+    /// too old to return one. `own` is the caller's schema, which only `AutoRegister` and `Lookup` need.
     pub(crate) async fn select(
         &self,
         subject: &str,
@@ -169,13 +173,16 @@ impl Encoder {
                 (found.id, found.guid, own()?.clone())
             }
             Selection::Latest => {
+                // A request without a version number returns the latest version.
                 let latest_version = None;
                 let include_deleted = false;
                 let latest = client.version(subject, latest_version, include_deleted).await?;
-                // `resolve` fetches the schema's references and parses it.
+                // `resolve` fetches the schema's references and parses it. The subject supplies the context of a
+                // reference that names none.
                 (latest.id, latest.guid, client.resolve(latest.definition, Some(subject)).await?)
             }
             Selection::Id(id) => {
+                // The subject selects the context in which the id is looked up.
                 let found = client.schema_with_guid(SchemaId::Id(id), Some(subject)).await?;
                 (id, found.guid, client.resolve(found.definition, Some(subject)).await?)
             }

@@ -129,14 +129,18 @@ fn whole(excerpt: &str) -> Option<String> {
 }
 
 /// The JSON text of an example for the subschema `id`. `None` if there is none, or the budget has run out.
+/// `model` is the parsed JSON Schema, with a `Shape` for each subschema. `path` has the subschemas that enclose `id`.
 fn json_value(model: &Model, id: Id, path: &[Id], budget: &mut Budget) -> Option<String> {
     let path = budget.enter(path, id)?;
     let mut inner = |id: &Id| json_value(model, *id, &path, budget);
     let text = match &model.shapes[id] {
+        // This is the schema `false`, which no value satisfies.
         Shape::Never => return None,
+        // `not` and `if` are not evaluated, so their example may be invalid. A combination ignores a part's null.
         Shape::Any | Shape::Null | Shape::Not(_) | Shape::Conditional(_) => "null".to_owned(),
         Shape::Ref(target) => inner(target)?,
         Shape::Boolean => "false".to_owned(),
+        // Each value is a pair of a text for comparisons and an excerpt of its JSON.
         Shape::Enum(values) => whole(values.first()?.1)?,
         Shape::Const(_, text) => whole(text)?,
         Shape::Number { is_integer, bounds, multiple_of } => {
@@ -148,10 +152,13 @@ fn json_value(model: &Model, id: Id, path: &[Id], budget: &mut Budget) -> Option
         Shape::Array(array) => {
             // `prefix` has the positions of a tuple, and `rest` applies to all further items.
             let items = array.prefix.iter().chain(std::iter::repeat(&array.rest));
+            // The array has at least one item if its bounds allow that, and ends before the first item without an
+            // example.
             let items = items.take(length(&array.bounds, "Items", array.prefix.len().max(1))).map_while(inner);
             format!("[{}]", Vec::from_iter(items).join(","))
         }
         Shape::Object(object) => {
+            // A property without an example, such as a recursive one, is left out.
             let members = object.properties.iter().filter_map(|(name, id)| {
                 inner(id).map(|value| format!("{}:{value}", serde_json::Value::from(name.as_str())))
             });
@@ -160,6 +167,7 @@ fn json_value(model: &Model, id: Id, path: &[Id], budget: &mut Budget) -> Option
         Shape::Combined(combinator, parts) => {
             let mut parts = parts.clone();
             // Parts with fixed values come first, because the first example that is not null is used.
+            // `shared_sort_by_key` gives the result of `sort_by_key` with less generated code.
             parts.shared_sort_by_key(|part| !matches!(model.shape(*part), Shape::Enum(_) | Shape::Const(..)));
             let values: Vec<String> = parts.iter().filter_map(inner).filter(|value| value != "null").collect();
             let members = values.iter().filter_map(|value| value.strip_prefix('{')?.strip_suffix('}'));
@@ -195,6 +203,8 @@ fn number(bounds: &[Bound], is_integer: bool, multiple_of: Option<&str>) -> f64 
     // Rounding may have left the range, so the neighbours are tried too.
     let fitting =
         [nearest, nearest + step, nearest - step].into_iter().find(|candidate| (low..=high).contains(candidate));
+    // If no multiple is within the bounds, the example violates the schema. A number that may have a fraction then
+    // keeps at least the bounds.
     fitting.unwrap_or(if is_integer { nearest } else { low.midpoint(high) })
 }
 

@@ -39,7 +39,8 @@ pub fn indent_json(text: &str) -> String {
     out
 }
 
-/// All lines, each with `-`, `+` or a space. The lines with a space are a longest common subsequence.
+/// All lines, each with `-` if only `old` has it, `+` if only `new` has it, or a space. The lines with a space are a
+/// longest common subsequence.
 ///
 /// At most `max_pairs` pairs of lines are compared, with two bytes of memory each. Beyond that, all lines between the
 /// first and the last change are replaced.
@@ -56,7 +57,8 @@ pub fn diff_lines<'a>(old: &'a str, new: &'a str, max_pairs: usize) -> Vec<(char
 
     let marked = |mark: char, lines: &[&'a str]| lines.iter().map(|line| (mark, *line)).collect::<Vec<_>>();
     let mut edits = marked(' ', &old[..head]);
-    // `i` is the next line of `removed`, and `j` that of `added`. Each step keeps the longer common subsequence.
+    // `i` is the next line of `removed`, and `j` that of `added`. Of two different lines, the loop marks the one
+    // without which the common subsequence of the rest is longer. At a tie, the removal comes first.
     let mut i = 0;
     let mut j = 0;
     if removed.len().saturating_mul(added.len()) <= max_pairs.min(MAX_LINE_PAIRS) {
@@ -76,6 +78,7 @@ pub fn diff_lines<'a>(old: &'a str, new: &'a str, max_pairs: usize) -> Vec<(char
         }
     }
 
+    // The lines that the loop has not reached are removed or added. Beyond the limit, it has not run at all.
     [edits, marked('-', &removed[i..]), marked('+', &added[j..]), marked(' ', &old[old.len() - tail..])].concat()
 }
 

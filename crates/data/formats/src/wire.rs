@@ -81,11 +81,12 @@ impl fmt::Display for SchemaId {
 /// Whether a key or a value of unknown format seems to be in the wire format. `header` is the value of its
 /// [`KEY_HEADER`] or [`VALUE_HEADER`].
 pub fn seems_framed(bytes: &[u8], header: Option<&[u8]>) -> bool {
-    // Ids start at 1, and small big-endian numbers are common as keys.
+    // Small big-endian numbers are common as keys, and would be read as the id 0. So only ids from 1 on count.
     header.is_some() || matches!(SchemaId::read(bytes), Ok((SchemaId::Id(1..), _)))
 }
 
-/// Reads Protobuf's message indexes. Returns them with the bytes that follow.
+/// Reads Protobuf's message indexes, which are zigzag varints after their count. Returns them with the bytes that
+/// follow.
 pub fn read_message_indexes(bytes: &[u8]) -> Result<(Vec<u32>, &[u8]), Error> {
     let mut reader = Reader::new(bytes);
     let mut next = || u32::try_from(reader.long().ok()?).ok();

@@ -89,7 +89,8 @@ fn read_rows<T>(file: &[u8], mut convert: impl FnMut(&Value<'_>) -> Option<T>) -
     Ok(rows)
 }
 
-/// Reads one value of the type `node`. A boolean or an enum becomes its number, and a float stays its bytes.
+/// Reads one value of the type that has the id `node` in `schema`. A boolean or an enum becomes its number, a float
+/// stays its bytes, and a union becomes the value of the branch that was written.
 fn decode<'a>(schema: &'a AvroSchema, node: NodeId, reader: &mut Reader<'a>) -> Decoded<Value<'a>> {
     Ok(match &schema.node(node).kind {
         Kind::Null => Value::Null,
@@ -100,7 +101,7 @@ fn decode<'a>(schema: &'a AvroSchema, node: NodeId, reader: &mut Reader<'a>) -> 
         Kind::Bytes | Kind::String => Value::Bytes(reader.bytes()?),
         Kind::Fixed(fixed) => Value::Bytes(reader.fixed(fixed.size)?),
         Kind::Union(branches) => decode(schema, reader.branch(branches)?, reader)?,
-        // Iceberg writes its maps, whose keys are field ids, as arrays of records.
+        // Iceberg writes its maps, whose keys are field ids, as arrays of records, so no manifest has an Avro map.
         Kind::Map(_) => return Err(DataError::new("it has a map with string keys")),
         Kind::Array(item) => {
             // `enter` enforces the reader's limits on nesting and size. It takes the number of fields, which is 0 for

@@ -12,8 +12,9 @@ use crate::{Field, Kind, Schema};
 
 /// The levels and values of one leaf. It has no type, so Iceberg's promotions need no conversion.
 ///
-/// A boolean or an integer is its word. A float is the bits of its double. Everything else is bytes, and the word is
-/// their end. An Iceberg decimal has 16 bytes, big-endian.
+/// Each value has one 64-bit *word*. For a boolean or an integer, that is the value itself, and for a float, the bits
+/// of its double. All other values are in `bytes`, and the word is their end there. An Iceberg decimal has 16 bytes,
+/// big-endian.
 #[derive(Clone, Debug, Default)]
 pub struct Column {
     pub(crate) definitions: Vec<i16>,
@@ -245,19 +246,22 @@ impl Batch {
 /// Replaces each `None` among the leaves below `parent` with a column of nulls. `columns` has all leaves of the schema.
 /// A missing child is null wherever its parent exists. Any other column of the parent shows where that is.
 fn fill_missing(parent: &Field, columns: &mut [Option<Column>], rows: usize) {
-    // `definition` and `depth` are the levels at which a child of `parent` exists. A list or a map adds one to each.
+    // `definition` and `depth` are the definition and repetition levels at which `parent` has a place for a child. A
+    // field's own `definition` is the level at which it is not null, and its `depth` counts the lists and maps around
+    // it. If `parent` is itself a list or a map, its items add one to each.
     let repeats = i16::from(matches!(parent.kind, Kind::List | Kind::Map));
     let definition = parent.definition + repeats;
     let depth = parent.depth + repeats;
     for child in &parent.children {
+        // A field's `columns` are the positions of its leaves among those of the schema.
         if columns[child.columns.clone()].iter().any(Option::is_some) {
             fill_missing(child, columns, rows);
             continue;
         }
         let levels: Vec<(i16, i16)> = match columns[parent.columns.clone()].iter().flatten().next() {
             Some(sibling) => {
-                // The sibling's entries for its own deeper lists are skipped, and its definition levels are capped at
-                // the parent's.
+                // An entry that continues a list inside the sibling has no counterpart here, and is skipped. The cap on
+                // the definition level keeps the nulls of the ancestors, and makes the child null everywhere else.
                 let entries = sibling
                     .definitions
                     .iter()
@@ -265,7 +269,8 @@ fn fill_missing(parent: &Field, columns: &mut [Option<Column>], rows: usize) {
                     .filter(|(_, repetition)| **repetition <= depth);
                 entries.map(|(known, repetition)| (definition.min(*known), *repetition)).collect()
             }
-            // Without any column to follow, each row gets one null at the top level.
+            // The recursion enters only a field that has a column. So `parent` is the root, and the schemas share no
+            // leaf. Each row gets one null at the top level.
             None => vec![(0, 0); rows],
         };
         for leaf in child.leaves() {

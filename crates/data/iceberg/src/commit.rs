@@ -6,7 +6,7 @@ use crate::manifest::{self, Entry, Manifest, Origin, Status, TypedSpec};
 use crate::metadata::{Commit, MAIN, Reference, Requirement, Snapshot, Update};
 use crate::{Content, DataFile, Expiry, LiveFile, Result, Schema, Table};
 
-/// With more small manifests of one content, a commit merges them.
+/// With this many small manifests in one `Group`, a commit merges them.
 const MAX_SMALL_MANIFESTS: usize = 32;
 /// The most entries of a new manifest. One with less than half of them is small.
 const MAX_MANIFEST_ENTRIES: usize = 1000;
@@ -134,7 +134,9 @@ impl Table {
         Ok(manifests)
     }
 
-    /// The manifests of one group. It rewrites those that lose a file, and small ones.
+    /// The next snapshot's manifests of one `Group`. Manifests are immutable, so those of `current` that lose a file
+    /// are rewritten, and so are the small ones once there are many. The others are reused. `origin` describes the new
+    /// snapshot.
     async fn next_manifests_of(
         &self,
         origin: &Origin<'_>,
@@ -183,6 +185,7 @@ impl Table {
                 match entry.status {
                     // An earlier snapshot has removed the file, and only that snapshot's manifest must record it.
                     Status::Deleted => {}
+                    // An old entry keeps its sequence numbers, which decide the delete files that apply to a data file.
                     _ if removed.contains(entry.file.path.as_str()) => {
                         entries.push(Entry { status: Status::Deleted, snapshot_id: origin.snapshot_id, ..entry });
                     }

@@ -35,8 +35,9 @@ impl Table {
         let mut snapshots: Vec<&Snapshot> = self.metadata.snapshots.iter().collect();
         snapshots.sort_by_key(|snapshot| snapshot.sequence_number);
 
-        // Without a maximum age, a snapshot is old if it is among the `surplus` beyond the count, or if its successor
-        // is older than the retention.
+        // Without a maximum age, a snapshot is old if its successor is older than the retention, or if it is among the
+        // `surplus` oldest, which exceed `max_count` together with the added ones. The newest is never old by this
+        // rule.
         let surplus = snapshots.len().saturating_sub(expiry.max_count.saturating_sub(added));
         let cutoff_ms = now_ms.saturating_sub(expiry.retention_ms);
         let pairs = snapshots.windows(2).enumerate();
@@ -64,6 +65,7 @@ impl Table {
                 continue;
             }
             referenced.insert(head.snapshot_id);
+            // A tag has no history to retain. `others` has the reference's remaining JSON members.
             if reference.others.get("type").is_some_and(|kind| kind == "tag") {
                 continue;
             }

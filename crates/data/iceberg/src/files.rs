@@ -57,7 +57,8 @@ impl Warehouse {
         }
     }
 
-    /// The files below a URL.
+    /// Returns access to the files below a table's `location`. Fails if that is not a valid URL, or if it contains a
+    /// reserved location or lies within one.
     pub fn files(&self, location: &str) -> Result<Files> {
         let url = normalize(location.trim_end_matches('/'));
         if let Some(reserved) =
@@ -73,6 +74,7 @@ impl Warehouse {
         let (scheme, rest) = url.split_once("://").ok_or_else(invalid)?;
         // The path of a `file:///` URL starts with a slash, which is no part of a name.
         let skipped = usize::from(rest.starts_with('/'));
+        // A valid name has no control characters, and no segment that is empty, `.` or `..`.
         if !bucket_client::is_valid_name(&rest[skipped..]) {
             return Err(invalid());
         }
@@ -80,7 +82,8 @@ impl Warehouse {
         // One client serves a whole bucket. For a directory, the first segment takes the place of the bucket.
         let bucket_end = rest[skipped..].find('/').map_or(rest.len(), |slash| slash + skipped);
         let bucket = &url[..scheme.len() + "://".len() + bucket_end];
-        // `root` is the URL that the store's client is opened for. Names in the store are relative to it.
+        // `root` is the URL that the store's client is opened for: the configured store if the location is within it,
+        // and otherwise the bucket. Names in the store are relative to it.
         let root = self.home.as_deref().filter(|home| is_within(&url, home)).unwrap_or(bucket);
         let directory = url[root.len()..].trim_start_matches('/').to_owned();
         Ok(Files {
@@ -137,7 +140,8 @@ pub struct Files {
     location: String,
     /// The location in its normalized spelling.
     pub(crate) url: String,
-    /// The end of the names of the table's own files, if other tables may have the same location.
+    /// The end of the names of the table's own files. It is empty, unless the catalog sets it to the table's UUID
+    /// because other tables may have the same location.
     pub(crate) suffix: String,
     pub(crate) scratch: Arc<Path>,
     pub(crate) clock: Clock,
@@ -154,6 +158,7 @@ impl Files {
     pub(crate) fn name(&self, path: &str) -> Result<String> {
         let url = normalize(path);
         let relative = url.strip_prefix(&self.url).and_then(|rest| rest.strip_prefix('/'));
+        // The check of the name rejects `..`, which could lead out of the location.
         let name =
             relative.filter(|name| bucket_client::is_valid_name(name)).map(|name| format!("{}{name}", self.directory));
         name.ok_or_else(|| Error::Invalid(format!("the file {path} is outside the table's location {}", self.location)))

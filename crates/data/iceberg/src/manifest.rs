@@ -125,7 +125,9 @@ impl Manifest {
         })
     }
 
-    /// Stores a manifest. The entries are all data files or all delete files, and have one spec.
+    /// Stores a new manifest as an Avro file, and returns its entry for the manifest list of the snapshot in `origin`.
+    /// The entries must be all data files or all delete files, and have one partition spec. `typed` is that spec with
+    /// the type of each field's values.
     pub(crate) async fn write(
         files: &Files,
         origin: &Origin<'_>,
@@ -133,6 +135,8 @@ impl Manifest {
         entries: &[Entry],
     ) -> Result<Manifest> {
         let has_deletes = entries.iter().any(|entry| entry.file.content != Content::Data);
+        // The rows are encoded by hand, in the field order of `entry_schema`. A status is written as its discriminant,
+        // which is its number in the specification.
         let mut rows = Vec::new();
         for entry in entries {
             write_long(&mut rows, entry.status as i64);
@@ -142,6 +146,7 @@ impl Manifest {
             write_file(&mut rows, &entry.file, typed)?;
         }
 
+        // The specification requires these keys in the metadata of the Avro file.
         let header = [
             ("schema", origin.schema.to_string()),
             ("schema-id", origin.schema["schema-id"].to_string()),
@@ -162,6 +167,7 @@ impl Manifest {
             spec_id: typed.spec.spec_id,
             has_deletes,
             sequence_number: origin.sequence_number,
+            // An entry that is carried over from an older manifest keeps its lower sequence number.
             min_sequence_number: live.map(|entry| entry.sequence_number).min().unwrap_or(origin.sequence_number),
             snapshot_id: origin.snapshot_id,
             file_counts: COUNTED.map(|(status, _)| with(status).count() as i64),
@@ -288,7 +294,7 @@ pub(crate) async fn write_list(files: &Files, origin: &Origin<'_>, manifests: &[
         for number in numbers.into_iter().chain(manifest.file_counts).chain(manifest.row_counts) {
             write_long(&mut rows, number);
         }
-        // Java needs an empty array rather than null for an unpartitioned table.
+        // Java needs an empty array for an unpartitioned table, whereas `write_array` would write null.
         match manifest.partitions.is_empty() {
             // The 2 is the union's branch 1 in zigzag encoding, and the 0 ends the array.
             true => rows.extend([2, 0]),

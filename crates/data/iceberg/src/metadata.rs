@@ -258,9 +258,10 @@ impl Commit {
 }
 
 impl Metadata {
-    /// The metadata before the commit that creates a table. It has no schema.
+    /// The metadata before the commit that creates a table. That commit adds the schema and the partition spec, so
+    /// their ids are placeholders here. `uuid` has random bytes for the table's UUID.
     pub(crate) fn blank(location: String, uuid: [u8; 16]) -> Metadata {
-        // Version 4, variant 1.
+        // This sets the version and variant bits of a random (version 4) UUID.
         let uuid = u128::from_be_bytes(uuid) & !(0xf << 76 | 0x3 << 62) | 0x4 << 76 | 0x2 << 62;
         // The sort order 0 is the empty one, which means unsorted.
         let others = [("sort-orders", json!([{"order-id": 0, "fields": []}])), ("default-sort-order-id", json!(0))];

@@ -82,7 +82,7 @@ impl Transform {
         })
     }
 
-    /// The type of its values. `None` if it does not apply to the type, or if that is a float.
+    /// The type of its values. `None` if it does not apply to the type. Only `void` applies to a float.
     pub(crate) fn result(self, source: Kind) -> Option<Kind> {
         let is_timestamp = matches!(source, Kind::Timestamp | Kind::TimestampTz);
         let has_date = is_timestamp || source == Kind::Date;
@@ -186,7 +186,8 @@ struct Source {
 }
 
 impl Source {
-    /// `values` are those of one row in the column.
+    /// The partition value of one row. `values` are the indexes of the row's values in the column, and are empty for a
+    /// null. A column keeps its values either as bytes or as 64-bit `words`.
     #[inline]
     fn value<'a>(&self, column: &'a Column, values: &Range<usize>) -> PartitionValue<'a> {
         if values.is_empty() {
@@ -223,11 +224,13 @@ impl Partitioner {
             let name = &field.transform;
             let unknown = || Error::Invalid(format!("the partition transform {name} is not supported"));
             let transform = Transform::parse(name).ok_or_else(unknown)?;
+            // `source_id` is the id of the schema field from which the partition value is computed.
             sources.push(match schema.root().find(field.source_id) {
                 // `void` always gives null, so its column may have been dropped. The type and the position are
                 // placeholders.
                 _ if transform == Transform::Void => Source { transform, kind: Kind::Int, column: 0 },
-                // A leaf with a depth is within a list or a map, and may have several values in a row.
+                // `depth` counts the enclosing lists and maps, within which a field may have several values in a row.
+                // `result` rejects nested types, so the field has exactly one of a batch's `columns`.
                 Some(leaf) if leaf.depth == 0 && transform.result(leaf.kind).is_some() => {
                     Source { transform, kind: leaf.kind, column: leaf.columns.start }
                 }

@@ -139,8 +139,8 @@ impl Field {
     /// Makes a field from its parts in Iceberg's JSON, where `kind` is its type. `None` if one is invalid or not
     /// supported.
     fn parse(name: &str, id: &Value, required: &Value, kind: &Value) -> Option<Field> {
-        // The element, the key or the value, whose id and flag are beside it, such as `element-id` and
-        // `element-required`.
+        // `part` parses a list's element, or a map's key or value. Its id and flag are members of the same object, such
+        // as `element-id` and `element-required`. A map has no `key-required`: `nested` makes every key required.
         let part = |name: &str| {
             Field::parse(name, &kind[format!("{name}-id")], &kind[format!("{name}-required")], &kind[name])
         };

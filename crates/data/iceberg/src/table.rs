@@ -53,6 +53,7 @@ impl LiveFiles {
 
     /// All position delete files that may apply to this data file.
     pub fn all_deletes_of<'a>(&'a self, data: &'a LiveFile) -> impl Iterator<Item = &'a LiveFile> + Send {
+        // `may_equal` is false only if the partitions certainly differ.
         let applies = |deletes: &&LiveFile| {
             deletes.file.partition.may_equal(&data.file.partition) && deletes.sequence_number >= data.sequence_number
         };
@@ -114,7 +115,8 @@ impl Table {
         Ok(Some(count))
     }
 
-    /// Reads the manifests of the current snapshot. Each file keeps the upper bound of the column `bounded_id`.
+    /// Lists the files of the current snapshot from its manifests. A file keeps none of its statistics
+    /// except the upper bound of the column with the field id `bounded_id`.
     pub async fn live_files(&self, bounded_id: i32) -> Result<LiveFiles> {
         let mut live = LiveFiles::default();
         for manifest in self.manifests().await? {
@@ -122,12 +124,14 @@ impl Table {
                 let DataFile { content, path, format, partition, rows, bytes, referenced_file, upper_bounds, .. } =
                     entry.file;
                 let bound = upper_bounds.into_iter().find(|(id, _)| *id == bounded_id);
+                // Iceberg stores the bound of a long or a timestamp as eight little-endian bytes.
                 let file = LiveFile {
                     file: DataFile { content, path, format, partition, rows, bytes, ..DataFile::default() },
                     upper_bound: bound.and_then(|(_, bytes)| bytes.try_into().ok()).map(i64::from_le_bytes),
                     sequence_number: entry.sequence_number,
                     manifest: manifest.path.clone(),
                 };
+                // `referenced_file` is the URL of the data file, if a delete file has positions in only that one.
                 match (content, referenced_file) {
                     _ if entry.status == Status::Deleted => {}
                     (Content::Data, _) => live.data.push(file),
@@ -141,8 +145,7 @@ impl Table {
         Ok(live)
     }
 
-    /// Removes the URLs that a snapshot needs.
-    /// What remains in `paths` is referenced by no snapshot of this version.
+    /// Removes from `paths` the URLs that a snapshot of this version references. It deletes no file.
     pub async fn remove_referenced(&self, paths: &mut BTreeSet<String>) -> Result<()> {
         // File names are unique, and engines may spell the rest of a URL differently.
         let name = |path: &str| path.rsplit('/').next().unwrap_or_default().to_owned();

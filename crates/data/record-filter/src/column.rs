@@ -50,7 +50,7 @@ pub enum Cell<'a> {
 impl Column {
     /// `field` is `None` for the topic.
     pub(crate) fn new(name: String, source: String, mut field: Option<Field>, shape: Shape) -> Column {
-        // A column shows every value of a repeated name, so that none is hidden.
+        // `Member` selects only the first value of a repeated name, and `Members` all. A column hides none.
         if let Some(Field::Part(_, path)) = &mut field {
             for step in path {
                 if let Step::Member(name) = step {
@@ -97,7 +97,7 @@ impl Column {
         matches!(self.field, Some(Field::Part(read, _)) if read == part)
     }
 
-    /// Whether it selects a list, even if a record has only one item.
+    /// Whether its path has `[*]`. It then selects a list, even if a record has only one item.
     fn is_list(&self) -> bool {
         matches!(&self.field, Some(Field::Part(_, path)) if path.iter().any(|step| matches!(step, Step::Every)))
     }
@@ -254,7 +254,8 @@ impl<'a> Fields<'a> {
     /// Passes the selected values to `take` until it returns true.
     fn visit(&self, column: &Column, take: &mut dyn FnMut(Found<'a>) -> bool) {
         let record = self.record;
-        // For `integer(…)`, bytes of an integer's length become that number, and all others stay as they are.
+        // For `integer(…)`, 2, 4 or 8 bytes become the number that Kafka's serializer has written. Other values stay as
+        // they are.
         let take = &mut |found: Found<'a>| match found {
             Found::Bytes(Some(bytes)) if column.shape == Shape::Integer => {
                 take(content::integer(bytes).map_or(found, Found::Number))
@@ -273,11 +274,14 @@ impl<'a> Fields<'a> {
                 .headers
                 .iter()
                 .any(|header| header.key == name.as_bytes() && take(Found::Bytes(header.value.as_deref()))),
-            // An integer is read from the record's own bytes, and not from the decoded ones.
+            // `part` is 0 for the key and 1 for the value, and an empty path selects all of it. An integer is read from
+            // the record's own bytes, and not from `parts`, which may have been decoded to text.
             Some(Field::Part(part, path)) if path.is_empty() && column.shape == Shape::Integer => {
                 take(Found::Bytes([&record.key, &record.value][*part].as_deref()))
             }
             Some(Field::Part(part, path)) if path.is_empty() => take(self.whole(*part)),
+            // A path can select several values, each of which `json::any` passes on. It selects none if the part is not
+            // JSON.
             Some(Field::Part(part, path)) => {
                 self.json_of(*part).is_some_and(|text| json::any(text, path, &mut |found| take(Found::Json(found))))
             }

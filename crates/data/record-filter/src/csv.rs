@@ -58,6 +58,7 @@ pub fn is_changed_by_spreadsheets(text: &str) -> bool {
     if text.parse::<f64>().is_ok() {
         // A spreadsheet shows `007` as `7`, `1.50` as `1.5`, and `+1` or `1e3` in a notation of its own.
         let has_leading_zero = matches!(magnitude.as_bytes(), [b'0', b'0'..=b'9', ..]);
+        // A whole number that ends in `.0`, such as `82.0`, does not count as changed.
         let has_trailing_zero = magnitude.contains('.') && magnitude.ends_with('0') && !magnitude.ends_with(".0");
         return has_leading_zero || has_trailing_zero || magnitude.contains(['+', 'e', 'E']) || loses_digits(text);
     }
@@ -92,7 +93,8 @@ fn escaped(text: &str, needs_apostrophe: &dyn Fn(usize, &str) -> bool) -> (Strin
 }
 
 /// The piece from where a formula would start: after white space, quotes and a byte-order mark.
-/// Skips the apostrophes that the text has itself, so that removing one from each such place restores it.
+/// It also skips the text's own apostrophes. A piece such as `'=1` then gets a further one, so that `unguarded` can
+/// restore it by removing one.
 fn formula_start(piece: &str) -> &str {
     piece
         .trim_start_matches(|character: char| character.is_whitespace() || matches!(character, '"' | '\'' | '\u{feff}'))

@@ -18,7 +18,7 @@ use crate::{Column, WrittenTime, content, parse};
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
     conditions: Vec<Condition>,
-    /// Whether a condition reads the key, and the value.
+    /// Whether any condition reads the key (0), and whether any reads the value (1).
     reads: [bool; 2],
     /// The fields in the JSON of keys and values that the expressions test.
     paths: Vec<Column>,
@@ -112,7 +112,7 @@ impl Filter {
         Ok(())
     }
 
-    /// Whether a condition compares a JSON path with null, which a missing member is not.
+    /// Whether a condition tests a JSON path with `== null`. A missing member does not pass that test.
     pub fn tests_null(&self) -> bool {
         self.conditions.iter().any(Condition::tests_null)
     }
@@ -148,7 +148,8 @@ impl Condition {
         }
     }
 
-    /// Whether the record meets the condition. `parts` are its key and its value after decoding.
+    /// Whether the record meets the condition. `parts` are its key and its value after decoding, which turns data that
+    /// has a schema into JSON. A null key or value is `None`.
     fn holds(&self, record: &ConsumerRecord, parts: [Option<&[u8]>; 2]) -> bool {
         match self {
             Condition::All(all) => all.iter().all(|condition| condition.holds(record, parts)),
@@ -163,6 +164,7 @@ impl Condition {
                 // A path can select several values, and one that passes is enough.
                 (Some(bytes), false) => json::any(bytes, path, &mut |found| test.passes_json(found)),
             },
+            // A header's name can repeat, and one value that passes is enough. A missing header fails even `!=`.
             Condition::Test(Field::Header(name), test) => record
                 .headers
                 .iter()
@@ -185,6 +187,7 @@ fn is_key(wanted: &[u8], raw: Option<&[u8]>, decoded: Option<&[u8]>) -> bool {
     if raw != decoded {
         return json::content(decoded).is_some_and(|content| *content == *wanted);
     }
+    // `binary_integer` reads 2, 4 or 8 big-endian bytes, as Kafka's serializers write them, unless they are text.
     content::binary_integer(raw).is_some_and(|integer| integer.to_string().as_bytes() == wanted)
 }
 

@@ -23,13 +23,14 @@ pub(super) fn any<'j>(json: &'j [u8], path: &[Step], predicate: Predicate<'_, 'j
     search(json.trim_ascii_start(), path, predicate).is_some()
 }
 
-/// `json` starts with a value, and may continue after it. Returns `Some` when it finds a match.
-/// `None` stands both for no match and for malformed JSON.
+/// Returns `Some` if a value that `path` selects satisfies `predicate`. `None` stands both for no match and for
+/// malformed JSON. `json` starts with the value that `path` is applied to, and may continue after it.
 fn search<'j>(json: &'j [u8], path: &[Step], predicate: Predicate<'_, 'j>) -> Option<()> {
     let Some((step, path)) = path.split_first() else {
         let (value, _) = split_value(json)?;
         return predicate(value).then_some(());
     };
+    // A step selects nothing in a scalar, or in a container of the wrong kind.
     let is_object = match (json.first()?, step) {
         (b'{', Step::Member(_) | Step::Members(_) | Step::Every) => true,
         (b'[', Step::Index(_) | Step::Every) => false,

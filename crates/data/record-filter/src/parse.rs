@@ -167,13 +167,15 @@ impl<'a> Parser<'a> {
         Ok(Column::new(name, source, field, shape))
     }
 
-    /// If the next word is no field, the error suggests the nearest one, or a member of the value.
+    /// Parses the part of a record that a test or a column refers to. If the next word is no field, the error suggests
+    /// the field that it may be a misspelling of, or a member of the value.
     fn field(&mut self) -> Parsed<Field> {
         // `keyword` consumes the word that matches. Its position is the part: 0 for the key, and 1 for the value.
         if let Some(part) = ["key", "value"].into_iter().position(|name| self.keyword(name)) {
             self.reads[part] = true;
             return Ok(Field::Part(part, self.path()?));
         }
+        // `headers` is accepted as another spelling. A header has no members, so its path is exactly one name.
         if self.keyword("header") || self.keyword("headers") {
             let start = self.rest;
             return match self.path()?.as_slice() {

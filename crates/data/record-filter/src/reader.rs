@@ -169,7 +169,8 @@ impl Reader {
                         pending.advance(record.offset.saturating_add(1));
                         return Some(Event::Record(record));
                     }
-                    // An error that affects only one batch skips that batch. Any other fails the partition.
+                    // An error that affects only one batch, such as corruption, skips that batch, and the next call
+                    // continues behind it. Any other fails the partition.
                     Some(Err(error)) => match records.failed_batch_end() {
                         Some(end) => return Some(Event::Skipped(skip(pending, end, &error))),
                         None => Some(AdminError::Invalid(error.to_string())),
@@ -232,6 +233,7 @@ impl Reader {
             pending.fetched_at = pending.position();
             let mut response = responses.remove(&pending.partition).unwrap_or(Err(AdminError::Unanswered("fetch")));
             if let Ok(records) = &mut response {
+                // A batch beyond these limits gives an error when it is read, which `next_buffered` reports as skipped.
                 records.limit_decompression(MAX_DECOMPRESSED_BYTES);
                 records.limit_headers(MAX_HEADERS);
                 self.last_round.bytes += records.size();

@@ -97,11 +97,12 @@ fn formatted(text: &str, format: &str) -> Option<WrittenTime> {
         let is_fraction = fraction.len() <= 9 && fraction.bytes().all(|byte| byte.is_ascii_digit());
         let nanos: i128 = format!("{fraction:0<9}").parse().ok().filter(|_| is_fraction)?;
         let whole = formatted(seconds, format)?;
+        // The fraction has the sign of the whole text, so `-0.5` is half a second before 1970.
         return Some(WrittenTime { nanos: whole.nanos + if text.starts_with('-') { -nanos } else { nanos }, ..whole });
     }
 
     let mut parsed = strtime::parse(format, text).ok()?;
-    // A month or a year stands for its first day.
+    // If the format has no other directives than years and months, the text stands for the first day of that period.
     if format.split('%').skip(1).all(|directive| directive.starts_with(['Y', 'y', 'm', 'b', 'B'])) {
         parsed.set_month(parsed.month().or(Some(1))).ok()?;
         parsed.set_day(Some(1)).ok()?;

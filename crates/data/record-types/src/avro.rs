@@ -70,6 +70,7 @@ fn shape_of(schema: &AvroSchema, id: NodeId, path: &mut Vec<NodeId>, budget: &mu
         }
         Avro::Union(branches) => {
             let others: Vec<NodeId> = branches.iter().copied().filter(|id| !is_null(schema, *id)).collect();
+            // A branch is named after its type: a named type without its namespace, or else the kind, such as `string`.
             let name = |id: NodeId| schema.node(id).name().map_or(schema.node(id).label(), Name::short);
             // A union of one type with null is that type. Any other becomes a struct with one field for each branch but
             // null.
@@ -125,6 +126,7 @@ pub fn decode<'a>(schema: &AvroSchema, payload: &'a [u8]) -> Result<Datum<'a>, D
     }
     let mut input = Input { schema, reader: Reader::new(payload), values: 0, records: Vec::new() };
     let datum = input.read(schema.root())?;
+    // `finish` fails if bytes are left after the value.
     input.reader.finish().map(|()| datum)
 }
 
@@ -161,6 +163,7 @@ impl<'a> Input<'_, 'a> {
             Avro::Enum(symbols) => Datum::Text(self.reader.symbol(symbols)?.to_owned().into()),
             Avro::Fixed(fixed) => {
                 let bytes = self.reader.fixed(fixed.size)?;
+                // The conversion succeeds only for the 16 bytes of a UUID.
                 match (&node.logical, bytes.try_into()) {
                     (Some(Logical::Uuid), Ok(uuid)) => Datum::Text(Guid(uuid).to_string().into()),
                     _ => Datum::Bytes(bytes.into()),
@@ -168,8 +171,8 @@ impl<'a> Input<'_, 'a> {
             }
             // A map's keys and values alternate in one list.
             Avro::Array(item) | Avro::Map(item) => {
-                // `enter` enforces the reader's limits on nesting and size. It takes the number of fields, which is 0
-                // for an array or a map.
+                // `enter` limits the depth, and the total number of record fields that a payload of this size may have.
+                // Its argument is the number of fields, which is 0 for an array or a map.
                 self.reader.enter(0)?;
                 let mut items = Vec::new();
                 // The items come in counted blocks, and the count 0 ends them.

@@ -110,11 +110,12 @@ pub fn decode<'a>(shape: &Shape, text: &'a str) -> Result<Datum<'a>> {
     scanner.finish().map(|()| datum)
 }
 
-/// Reads one JSON value. One that does not fit the shape is no error: it stays what it is, or becomes `Datum::unfit`, a
-/// null with the reason.
+/// Reads one JSON value. One that does not fit the shape is no error: a scalar keeps its JSON type, and anything else
+/// becomes `Datum::unfit`, a null with the reason. Only invalid JSON and a malformed pair of a map are errors.
 fn read<'a>(shape: &Shape, scanner: &mut Scanner<'a>) -> Result<Datum<'a>> {
     // A decimal with a variable scale has the kind of a string, and is an object in JSON.
     let is_struct = shape.kind == Some(Kind::Struct) || shape.encoding == Encoding::VariableScale;
+    // The match is on the value's first byte. `children` has the element of a list, or the key and the value of a map.
     Ok(match (scanner.peek(), shape.kind, &shape.children[..]) {
         (Some(b'n'), ..) => scanner.word("null").map(|()| Datum::Null)?,
         (Some(b't' | b'f'), ..) => Datum::Boolean(scanner.skip()? == "true"),
@@ -161,12 +162,12 @@ fn read<'a>(shape: &Shape, scanner: &mut Scanner<'a>) -> Result<Datum<'a>> {
         }
         (Some(b'['), Some(Kind::List), element) => Datum::Items(read_array(element, scanner)?),
         (Some(b'{' | b'['), ..) => scanner.skip().map(|_| Datum::unfit("it does not have its schema's type"))?,
-        // The number stays its text, so that no digit is lost.
+        // The number stays its text, so that no digit is lost. `number` also returns whether it is an integer.
         _ => Datum::Number(scanner.number()?.0),
     })
 }
 
-/// The items have the shapes in turn.
+/// Reads an array whose items cycle through `shapes`: one shape for a list, and two for a map's pair.
 fn read_array<'a>(shapes: &[std::sync::Arc<Shape>], scanner: &mut Scanner<'a>) -> Result<Vec<Datum<'a>>> {
     let mut items = Vec::new();
     let mut has_more = scanner.open(b']')?;

@@ -10,16 +10,16 @@ use crate::scanner;
 /// The default of `unavailable.value.placeholder`.
 pub const PLACEHOLDER: &str = "__debezium_unavailable_value";
 
-/// The JSON of `op` and `after`, if the text is a change event.
-/// That is an object with `op`, and with an object in `source`. A missing `after` is `null`.
+/// The JSON texts of `op`, the kind of change, and of `after`, the new row, if the text is a change event.
+/// That is a strict JSON object with `op`, and with an object in `source`. A missing `after` is `null`.
 pub fn members(text: &str) -> Option<(&str, &str)> {
     let mut scanner = scanner(text);
     let mut operation = None;
     let mut after = "null";
     let mut has_source = false;
 
-    // `open` and `more` consume a bracket or a comma, and return whether a member follows. `skip` returns the text of a
-    // value.
+    // `open` consumes the opening brace, and `more` a comma or the closing brace. Both take the closing character, and
+    // return whether a member follows. `skip` returns the text of a value, and `finish` rejects trailing text.
     let mut has_more = scanner.peek() == Some(b'{') && scanner.open(b'}').ok()?;
     while has_more {
         let name = scanner.name().ok()?;

@@ -11,6 +11,8 @@ pub fn scanner(text: &str) -> Scanner<'_> {
 /// `None` unless the first two members are `schema` and `payload`, in that order.
 pub fn split_envelope(text: &str) -> Option<(&str, &str)> {
     let mut scanner = scanner(text);
+    // `open` consumes the brace, and `more` a comma. Both return whether a member follows before `}`. `skip` returns
+    // the text of a value.
     let has_schema = scanner.peek() == Some(b'{') && scanner.open(b'}').ok()? && scanner.name().ok()? == "schema";
     let schema = has_schema.then(|| scanner.skip().ok())??;
     (scanner.more(b'}').ok()? && scanner.name().ok()? == "payload").then(|| (schema, &text[scanner.position()..]))
@@ -30,12 +32,13 @@ pub fn may_be_envelope(text: &str) -> bool {
     text.strip_prefix('{').is_some_and(|rest| rest.trim_ascii_start().starts_with("\"schema\""))
 }
 
-/// A key without its schema, so that a row keeps its identity when the key's schema changes.
+/// A record's key without its schema id or its envelope, so that the table row which the key identifies stays the
+/// same when the key's schema changes. Any other key is returned unchanged.
 pub fn key_payload(key: &[u8]) -> &[u8] {
     let in_envelope = || payload_of(split_envelope(std::str::from_utf8(key).ok()?)?.1);
     match key {
-        // Ids start at 1, so a key that starts with five zeros is a number.
-        // Any other zero byte with an id is the prefix of the Schema Registry's wire format.
+        // The Schema Registry's wire format is a zero byte, a schema id of four bytes, and a payload. Ids start at 1,
+        // so a key that starts with five zeros is something else, such as a small big-endian `long`.
         [0, a, b, c, d, rest @ ..] if [*a, *b, *c, *d] != [0; 4] && !rest.is_empty() => rest,
         [b'{', ..] => in_envelope().map_or(key, str::as_bytes),
         _ => key,

@@ -16,8 +16,7 @@ pub(crate) fn shape(text: &str) -> Shape {
 
 struct Mapper<'a> {
     root: &'a Json,
-    /// Those that enclose the next node.
-    /// They are the values of `$ref`.
+    /// The values of `$ref` that were followed to reach the current node.
     references: Vec<&'a str>,
     /// Limits the number of types and their depth.
     budget: Budget,
@@ -32,7 +31,7 @@ impl<'a> Mapper<'a> {
         if let Some(reference) = node["$ref"].as_str() {
             let root = self.root;
             let target = reference.strip_prefix('#').and_then(|pointer| root.pointer(pointer));
-            // A reference to another document, or one within itself, leaves the type open.
+            // A reference to another document, or a recursive one, leaves the type open.
             let Some(target) = target.filter(|_| !self.references.contains(&reference)) else {
                 return Shape::default();
             };
@@ -53,7 +52,8 @@ impl<'a> Mapper<'a> {
         Shape { is_inferred_too: true, ..shape }
     }
 
-    /// The shape that the node's own `type` declares. A list of types counts only if it has one besides `null`.
+    /// The shape that the node's `type` declares, without its `$ref`, `allOf`, `oneOf` and `anyOf`. A list of types
+    /// counts only if it has exactly one besides `null`.
     fn own_shape(&mut self, node: &'a Json, depth: usize) -> Shape {
         let name = match &node["type"] {
             Json::Array(names) => only(names.iter().filter(|name| *name != "null")).and_then(Json::as_str),
@@ -66,14 +66,16 @@ impl<'a> Mapper<'a> {
             (Some("boolean"), _) => Shape::of(Kind::Boolean),
             (Some("integer"), _) => Shape::of(Kind::Long),
             (Some("number"), _) => Shape::of(Kind::Double),
-            // With `prefixItems`, `items` has the type of the further elements only.
+            // With `prefixItems`, `items` has the type of the further elements only, so the element type stays open. It
+            // also stays open without `items`.
             (Some("array"), _) if node.get("prefixItems").is_some() => Shape::nested(Kind::List, [Shape::default()]),
             (Some("array"), _) => Shape::nested(Kind::List, [self.shape_of(&node["items"], depth + 1)]),
             (Some("object"), Some(properties)) => Shape::nested(
                 Kind::Struct,
                 properties.iter().map(|(name, property)| self.shape_of(property, depth + 1).named(name)),
             ),
-            // An object without declared members is a map if all its values have one known type.
+            // An object without declared members is a map if all its values have one known type. With
+            // `patternProperties`, `additionalProperties` does not cover all values.
             (Some("object"), None) if node.get("patternProperties").is_none() => {
                 match self.shape_of(&node["additionalProperties"], depth + 1) {
                     Shape { kind: None, .. } => Shape::default(),

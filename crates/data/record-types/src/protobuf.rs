@@ -74,14 +74,15 @@ fn message_shape(
         Some(WellKnown::Decimal) => {
             let number = |key| parameter(field?, key)?.parse::<u16>().ok();
             let shape = number("scale").map(|scale| Shape::decimal(number("precision").map(u32::from), scale.into()));
-            // Each value carries its own scale. Without a declared scale, only text can hold them all.
+            // Each value carries its own scale, which `VariableScale` tells the reader of the datum. Without a declared
+            // scale, only text can hold them all.
             Shape { encoding: Encoding::VariableScale, ..shape.unwrap_or(Shape::of(Kind::String)) }
         }
         Some(WellKnown::Wrapper) => {
             message.fields().map(|field| item_shape(&field, path, budget)).next().unwrap_or_default()
         }
         Some(WellKnown::Json) => Shape::of(Kind::String).with_detail(Detail::Substitute),
-        // Columns cannot nest without end.
+        // Columns cannot nest without end, so a message within itself becomes JSON text.
         None if path.contains(message) => Shape::of(Kind::String).with_detail(Detail::Substitute),
         // Only its presence carries information, as in the arms of a `oneof`.
         None if message.fields().len() == 0 && !path.is_empty() => {
@@ -119,7 +120,7 @@ fn field_shape(field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>, budge
 }
 
 /// The JSON of the value that a payload without this field has.
-/// A field with presence has no default: it is absent.
+/// A field with presence, for which unset differs from the default value, has no default: it is absent.
 fn default_json(field: &FieldDescriptor) -> Option<String> {
     let json = match field.kind() {
         _ if field.is_map() => "{}",
@@ -158,7 +159,8 @@ fn item_shape(field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>, budget
         Proto::Bytes => Shape::of(Kind::Binary),
         Proto::Message(message) => message_shape(&message, Some(field), path, budget),
     };
-    // Debezium's logical types are named in the field's options, or by the message.
+    // Debezium's logical types are named in the field's options, or by the message. Any other name leaves the shape
+    // unchanged.
     let message_name = field.kind().as_message().map(|message| message.name().to_owned());
     let name = parameter(field, "connect.name").or(message_name).unwrap_or_default();
     connect::with_logical_name(shape, &name, &|key| parameter(field, key))
@@ -177,6 +179,7 @@ fn parameter(field: &FieldDescriptor, key: &str) -> Option<String> {
 pub fn decode(message: &MessageDescriptor, payload: &[u8]) -> Result<Datum<'static>, String> {
     let message =
         DynamicMessage::decode(message.clone(), payload).map_err(|error| format!("invalid Protobuf: {error}"))?;
+    // As in `shape`, the JSON text is the first column, and the copies follow it.
     if is_json(&message.descriptor()) {
         let copies = nested::data(&message);
         return Ok(Datum::Items([message_datum(message, &mut Vec::new())].into_iter().chain(copies).collect()));
@@ -184,7 +187,7 @@ pub fn decode(message: &MessageDescriptor, payload: &[u8]) -> Result<Datum<'stat
     Ok(message_datum(message, &mut Vec::new()))
 }
 
-/// The message in Protobuf's JSON mapping.
+/// The message in Protobuf's JSON mapping. If it has none, the result is `unfit`: a null with the reason.
 fn json_datum(message: &DynamicMessage) -> Datum<'static> {
     let Ok(mut json) = serde_json::to_value(message) else { return Datum::unfit("it has no form in JSON") };
     // The same payload must give the same row, and the entries of a decoded map have no fixed order.
@@ -192,8 +195,8 @@ fn json_datum(message: &DynamicMessage) -> Datum<'static> {
     Datum::Text(json.to_string().into())
 }
 
-/// `path` has the enclosing messages.
-/// The datum has the structure that `message_shape` gives the message.
+/// Converts a message to a datum with the structure that `message_shape` gives it. `path` has the enclosing messages,
+/// by which a recursive type is recognized.
 fn message_datum(mut message: DynamicMessage, path: &mut Vec<MessageDescriptor>) -> Datum<'static> {
     let descriptor = message.descriptor();
     // The shape has no place for unknown fields and extensions, so a message with some is marked as incomplete.
@@ -212,7 +215,7 @@ fn message_datum(mut message: DynamicMessage, path: &mut Vec<MessageDescriptor>)
     fields.extend(copies);
 
     let number = |index: usize| if let Some(Datum::Integer(number)) = fields.get(index) { *number } else { 0 };
-    // `Rounded` records that the nanoseconds were lost.
+    // Timestamps and times of day become microseconds. `Rounded` records that nanoseconds were lost.
     let micros = |seconds: i128, nanos: i128| {
         let micros = seconds * 1_000_000 + nanos.div_euclid(1000);
         if nanos % 1000 == 0 { Datum::Integer(micros) } else { Datum::Rounded(micros) }
@@ -224,6 +227,7 @@ fn message_datum(mut message: DynamicMessage, path: &mut Vec<MessageDescriptor>)
         Some(WellKnown::Timestamp) => micros(number(0), number(1)),
         Some(WellKnown::TimeOfDay) => micros(number(0) * 3600 + number(1) * 60 + number(2), number(3)),
         Some(WellKnown::Date) => {
+            // A date becomes days since 1970. One with a year alone, or a month of 0, has none, so it is `unfit`.
             let days = data::time::days_of([0, 1, 2].map(|index| number(index) as i64));
             days.map_or(Datum::unfit("it is no whole date"), |days| Datum::Integer(days.into()))
         }

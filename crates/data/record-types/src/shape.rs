@@ -47,7 +47,7 @@ pub struct Shape {
     pub is_inferred_too: bool,
     /// For Debezium's `Bits`, the bytes of each value, or 0 if that varies.
     pub bits_width: Option<usize>,
-    /// Whether it or one of its parts has that.
+    /// Whether it or one of its parts has a `bits_width`.
     pub has_bits: bool,
 }
 
@@ -86,9 +86,11 @@ impl Shape {
         match (codec.schema(), codec.message()) {
             (Schema::Avro(schema), _) => (avro::shape(&schema), false),
             (_, Some(message)) => (protobuf::shape(message), false),
-            // Only JSON Schema is left. Connect's model gives it a shape if it can express it, and Connect's converter
-            // marks its own schemas with `connect.index`.
+            // Only a Protobuf codec has a message, so JSON Schema is left. It is mapped through Connect's data model if
+            // that can express it, and otherwise directly. Connect's converter writes `connect.index` into the schemas
+            // that it registers, which shows that the payloads are Connect's.
             (schema, None) => {
+                // The search and the mapping below do not need the registry's normalized form of the text.
                 let normalize = false;
                 let text = schema.stored_text(normalize);
                 match formats::values::schema_of(codec, Default::default()) {
@@ -120,8 +122,8 @@ impl Shape {
         Shape { name: name.to_owned(), ..self }
     }
 
-    /// A decimal that Iceberg cannot hold becomes its text.
-    /// That is one with a negative scale or with too many digits. An unknown precision counts as the highest.
+    /// A decimal that Iceberg cannot hold, because of a negative scale or too many digits, becomes its text. An unknown
+    /// precision counts as the highest.
     pub(crate) fn decimal(precision: Option<u32>, scale: i32) -> Shape {
         let max = u32::from(Kind::MAX_PRECISION);
         // Iceberg needs a precision of at least 1, and of at least the scale.

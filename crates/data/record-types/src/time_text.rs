@@ -8,13 +8,15 @@ const SECOND_NANOS: i128 = 1_000_000_000;
 const DAY_NANOS: i128 = 86_400 * SECOND_NANOS;
 /// Debezium's days for PostgreSQL's `infinity` and `-infinity`.
 const INFINITE_DAYS: [i64; 2] = [2_146_033_979, -2_147_472_691];
-/// Its timestamps for them are at least this far from 0, in any unit.
+/// Debezium's timestamps for the two infinities are at least this far from 0, in any unit.
 const MIN_INFINITE_COUNT: u64 = 9_223_372_036_825_200_000;
 /// The calendar repeats after 400 years.
 const CYCLE_DAYS: i128 = 146_097;
 
-/// ISO 8601, in which a year beyond 0 to 9999 has a sign, and the year 0 is 1 BC. A time beyond the day is a duration,
-/// such as `25:00:00`. `count` has days for a date, and otherwise units of `unit_nanos`.
+/// Formats a date, a time or a timestamp in ISO 8601, in which a year beyond 0 to 9999 has a sign, and the year 0 is 1
+/// BC. A time beyond the day is a duration, such as `25:00:00`. `count` is in days for a date, and otherwise in units
+/// of `unit_nanos` nanoseconds. It counts from 1970-01-01, or from midnight for a time. `None` only passes on errors of
+/// the helpers, which no input causes.
 pub fn time_text(kind: Kind, count: i64, unit_nanos: i64) -> Option<String> {
     let is_infinite =
         if kind == Kind::Date { INFINITE_DAYS.contains(&count) } else { count.unsigned_abs() >= MIN_INFINITE_COUNT };
@@ -28,6 +30,7 @@ pub fn time_text(kind: Kind, count: i64, unit_nanos: i64) -> Option<String> {
     match kind {
         Kind::Date => write_date(count.into(), &mut text)?,
         Kind::Time => write_clock(nanos.abs(), &mut text)?,
+        // The remaining kinds are timestamps. One with a time zone is in UTC.
         _ => {
             write_date(nanos.div_euclid(DAY_NANOS), &mut text)?;
             text.push('T');

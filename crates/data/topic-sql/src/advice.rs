@@ -49,11 +49,13 @@ pub(crate) fn check_text(text: &str) -> Result<()> {
             _ if is_in("position") && is(position, "IN") => {
                 return Err(Error::invalid("for position(PART IN TEXT), write instr(TEXT, PART)"));
             }
-            // Here FROM names no table, and the syntax error gets its replacement later.
+            // In `extract(… FROM …)` and the like, FROM names no table. SQLite rejects that syntax, and `replacement`
+            // then says what to write instead.
             _ if is_in("extract substring trim") => {}
             // SQLite would read `shop.orders` as the topic `orders`.
             // The FROM of `IS DISTINCT FROM` names no table.
             _ if after(1, "JOIN") || (after(1, "FROM") && !after(2, "DISTINCT")) => {
+                // The tokens split such a name at its punctuation, so the whole name is taken from the text.
                 let is_of_topic = |character: char| character.is_ascii_alphanumeric() || "_-.@".contains(character);
                 let name = text[start..].split(|character| !is_of_topic(character)).next().unwrap_or_default();
                 // `--` starts a comment.
@@ -190,6 +192,7 @@ fn unknown_column(written: &str, is_quoted: bool, tables: &[Arc<Table>]) -> Stri
     }
 
     let list = |table: &Arc<Table>| {
+        // A hidden column is one that `*` leaves out.
         let shown = table.columns.iter().filter(|column| !column.is_hidden).take(MAX_LISTED_COLUMNS);
         format!(" {} has {}.", table.name, shown.map(|column| column.name.as_str()).collect::<Vec<_>>().join(", "))
     };
@@ -205,7 +208,8 @@ pub(crate) fn unknown_topic(session: &Session, name: &str) -> Error {
     let names = || topics.iter().map(|topic| topic.name.as_str());
     match names().find(|known| known.eq_ignore_ascii_case(name)).or_else(|| config::nearest_of(names(), name)) {
         Some(nearest) => Error::invalid(format!("there is no topic {name}; did you mean {}?", quoted(nearest))),
-        // The name may be that of another database's table function, such as `unnest`.
+        // The name may be that of another database's table function, such as `unnest`. Only the advice to use
+        // `json_each` applies in the position of a table.
         None => match dialect::for_function(name).filter(|advice| advice.starts_with("json_each")) {
             Some(advice) => Error::invalid(format!("there is no topic {name}; {advice}")),
             None => Error::invalid(format!("there is no topic {name}")),

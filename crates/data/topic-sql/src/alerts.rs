@@ -31,7 +31,8 @@ impl Alerts {
         Alerts { key_column: 0, firing, current: BTreeSet::new(), has_warned: false }
     }
 
-    /// Returns the event, unless it is a row whose key fires already. A warning goes to `ready`.
+    /// Returns the event, unless it is a row whose key fires already. `ready` is the queue of events for the caller, to
+    /// which this may add a warning. The event that ends a step gets the firing keys in its position.
     pub(crate) fn filter(&mut self, mut event: Event, ready: &mut VecDeque<Event>) -> Result<Option<Event>> {
         match &mut event {
             Event::Columns(names) => {
@@ -43,7 +44,7 @@ impl Alerts {
                 };
                 self.key_column = names.iter().position(|name| name == "_key").ok_or_else(missing)?;
             }
-            // The step may be a second attempt, so the keys of the first one are forgotten.
+            // After an outage the query starts the same step again, so the keys of an earlier attempt are forgotten.
             Event::StepStart(_) => self.current.clear(),
             Event::Row(values) => {
                 // A null has no text, and counts as the key 0.
@@ -61,7 +62,8 @@ impl Alerts {
                 }
             }
             Event::Step(step) => {
-                // A step without a window has not run the statement, so the same keys still fire.
+                // `window_ms` is the range of time for which the statement has run. Without one, the step has only
+                // moved the position, so the same keys still fire.
                 if step.window_ms.is_some() {
                     self.firing = std::mem::take(&mut self.current);
                 }

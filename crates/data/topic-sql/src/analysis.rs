@@ -18,14 +18,15 @@ use crate::tree::Rewriter;
 use crate::units::Unit;
 use crate::{Column, tokens, tree};
 
-/// Each guard costs a search for an equal one.
+/// The limit on a statement's guards. Each new guard costs a search for an equal one.
 pub(crate) const MAX_GUARDS: usize = 2_000;
 
 #[derive(Default)]
 pub(crate) struct Analysis {
     /// The statement with its guards. `None` if it needs no change.
     pub(crate) text: Option<String>,
-    /// Whether it needs guards, and could not be given all of them.
+    /// Whether it needs guards, and could not be given all of them. The query then fails, or runs with a warning if it
+    /// tolerates invalid values.
     pub(crate) is_incomplete: bool,
     /// The rewritten statement refers to a guard by its position.
     pub(crate) guards: Vec<Guard>,
@@ -76,6 +77,7 @@ pub(crate) struct Walk<'a> {
     /// The words of the statement, to which the guards' calls are added.
     pub(crate) rewriter: Rewriter,
     pub(crate) needs_rewriting: bool,
+    /// The name and the columns of each topic's table.
     pub(crate) topics: Vec<(&'a str, Columns)>,
     /// The tables of the enclosing WITH clauses, innermost last.
     pub(crate) common_tables: Vec<(String, Columns)>,
@@ -84,7 +86,8 @@ pub(crate) struct Walk<'a> {
     /// How many queries enclose the current expression.
     pub(crate) depth: usize,
     /// Whether the statement's functions may give one time in several forms, such as a day from `date` and from
-    /// `date_trunc`. Their results then get a collation, which would only slow down other statements.
+    /// `date_trunc`. Their results then get a collation that compares them as instants. Other statements do without it,
+    /// because it is slower.
     pub(crate) mixes_time_forms: bool,
     /// The size of the columns of all queries so far.
     pub(crate) column_bytes: usize,
@@ -98,14 +101,14 @@ impl Analysis {
     /// result is of no use if `must_stop` has returned true.
     pub(crate) fn of(text: &str, topics: &[(&str, &[Column])], must_stop: &dyn Fn() -> bool) -> Analysis {
         let arena = Bump::new();
-        // Only a SELECT has a tree. Any other statement stays unchecked.
+        // `parse` returns a tree only for a SELECT that it can parse. Any other statement stays unchecked.
         let Some(select) = tree::parse(&arena, text) else {
             // EXPLAIN reads no values.
             let is_incomplete = !tokens::of(text).first().is_some_and(|first| first.is("EXPLAIN"));
             return Analysis { is_incomplete, ..Analysis::default() };
         };
         let tokens = tokens::of(text);
-        // `names` has spaces between its alternatives.
+        // Whether the statement calls one of the functions in `names`, which are separated by spaces.
         let calls = |names: &str| tokens.windows(2).any(|pair| pair[0].is(names) && pair[1].is("("));
         let quoted = tokens.iter().filter(|token| token.text.starts_with(['"', '`', '[']));
         // A canonical text ignores case, quotes and spaces, so that a quoted name can be matched with an expression.
@@ -122,7 +125,7 @@ impl Analysis {
             column_bytes: 0,
             must_stop,
         };
-        // The outermost query has no enclosing scope.
+        // The outermost query has no enclosing scope. The result is `None` if the query's columns are not known.
         let columns = walk.select(select, None);
 
         let mut found = walk.found;

@@ -27,6 +27,7 @@ impl Measure {
             b"-infinity" => Some(Measure::Instant(i128::MIN)),
             [b'0'..=b'9' | b'+' | b'-', .., b's' | b'm' | b'h' | b'd'] => duration(text).map(Measure::Duration),
             [b'0'..=b'9' | b'+' | b'-', ..] => {
+                // `nanos_of` reads a time that starts with a date with a four-digit year.
                 let instant = nanos_of(text).or_else(|| distant_instant(text));
                 instant.map(Measure::Instant).or_else(|| time_of_day(text).map(Measure::TimeOfDay))
             }
@@ -60,12 +61,13 @@ fn starts_with_date(text: &str) -> bool {
     matches!(text.as_bytes(), [b'0'..=b'9', _, _, _, b'-', _, _, b'-', _, _, ..])
 }
 
-/// A text's place among texts of other kinds. A measure has one text for all its forms, and an ordinary time has the
-/// usual one, so that `'2026-02'` sorts just before its first moment. The second part tells apart equal first parts.
-/// It is the original text, or `None` for a measure, so that all forms of one measure are equal.
+/// The key by which texts of different kinds are compared, bytewise. All forms of one measure get the same key. That of
+/// an instant in the years 0 to 9999 is its ISO 8601 text, so that the plain text `2026-02` sorts just before that
+/// month's first moment. The second part breaks ties between plain texts, and is `None` for a measure.
 fn sort_key(text: &str, measure: Option<Measure>) -> (Cow<'_, str>, Option<&str>) {
-    // For a measure without a usual text: its distance from the lowest `i128`, padded to 39 digits so that it sorts as
-    // a number. The prefix puts it before (`-`) or after (`9999~`, `99~`) the ordinary texts of its kind.
+    // The key of a duration or of a time outside the usual range: its distance from the lowest `i128`, padded to 39
+    // digits so that it sorts as a number. `-` sorts before all digits and `~` after them, and the letter after `-`
+    // keeps instants and times of day apart.
     let distant = |prefix: &str, nanos: i128| format!("{prefix}{:039}", nanos.abs_diff(i128::MIN));
     let key = match measure {
         // The keys of times have a `T` after the date, so this text needs one to sort among them.
@@ -88,6 +90,7 @@ fn sort_key(text: &str, measure: Option<Measure>) -> (Cow<'_, str>, Option<&str>
             }
             _ => distant(if nanos < 0 { "-t" } else { "99~" }, nanos),
         },
+        // The space sorts before all digits, so durations stay together, before the years and hours that start with 0.
         Some(Measure::Duration(nanos)) => distant("0 ", nanos),
     };
     (key.into(), None)

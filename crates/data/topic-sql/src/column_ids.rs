@@ -49,8 +49,8 @@ impl ColumnIds {
         self.version == 0 && self.ids.is_empty()
     }
 
-    /// The other name that the column `name` has in an event with this header, if that is known.
-    /// `name` is the column's name according to `self`. `None` also stands for the same name, or for no such column.
+    /// Finds the name under which a change event has the column that `self` calls `name`. `header` is the event's
+    /// `IDS_HEADER`. `None` if the name is the same, if the event has no such column, or if its ids cannot be compared.
     pub(crate) fn other_name(&self, name: &str, header: Option<&[u8]>) -> Option<String> {
         let of_event = match header {
             // The ids of another lineage mean nothing here. But unset ids have no lineage, and fit any.

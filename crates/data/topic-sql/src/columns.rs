@@ -22,10 +22,11 @@ pub(crate) const TIMESTAMP: usize = 2;
 pub(crate) const KEY: usize = 3;
 pub(crate) const VALUE: usize = 4;
 pub(crate) const HEADERS: usize = 5;
+/// `_new` is true for the records of the newest step in a standing query's window.
 pub(crate) const NEW: usize = 6;
 pub(crate) const FIRST_FIELD: usize = 7;
 
-/// It ignores spaces at the end of a text, as a database does for `char(n)`.
+/// SQLite's collation that ignores spaces at the end of a text, as a database does for `char(n)`.
 pub(crate) const PADDED_COLLATION: &str = "RTRIM";
 
 /// Starts the stored name of a field in the inner layer.
@@ -127,7 +128,7 @@ pub struct Column {
     pub field: Option<String>,
     /// Whether the user has asked for its values as text.
     pub(crate) is_forced_to_text: bool,
-    /// What the sample's texts are.
+    /// What the sample's texts stand for, such as times or durations.
     pub(crate) texts: Option<Sort>,
     /// The unit in which all of the sample's integers are times.
     pub(crate) unit: Option<Unit>,
@@ -205,9 +206,10 @@ pub(crate) fn parse_stored_field(stored: &str) -> (Layer, &str) {
     stored.strip_prefix(INNER_PREFIX).map_or((Layer::Outer, stored), |name| (Layer::Inner, name))
 }
 
-/// The columns of a table with these fields. `part_types` are the types of the whole key and value.
-/// `text_columns` names those that the user wants to read as text. The common columns come first, then the shown
-/// fields, and then the hidden ones.
+/// The columns of a table: first those in `COMMON`, then the `fields` that `SELECT *` shows, and then the hidden ones.
+///
+/// `part_types` are the types of the whole key and value. `text_columns` names the columns that the user wants to read
+/// as text. Of the common columns, that is possible only for `_key` and `_value`, because the others have fixed types.
 pub(crate) fn of_fields(part_types: [Type; 2], mut fields: Vec<Column>, text_columns: &[String]) -> Vec<Column> {
     let has_fields = fields.iter().any(|field| !field.is_hidden);
     let common = COMMON.into_iter().enumerate().map(|(index, (name, kind))| {
@@ -217,8 +219,9 @@ pub(crate) fn of_fields(part_types: [Type; 2], mut fields: Vec<Column>, text_col
         Column { kind, is_hidden: !is_shown, field: None, ..Column::of_field(Layer::Outer, name) }
     });
 
-    // Which of two similar fields keeps its name must not depend on the order in the sample.
-    // So the common columns take their names first, then the outer layer, and there lower case before upper case.
+    // SQLite ignores case, so names that differ only in case collide, and the later one gets a suffix. Which one keeps
+    // its name must not depend on the order in the sample. So the common columns take their names first, then the outer
+    // layer, and then the inner one. Within a layer, `Reverse` puts lower case before upper case.
     let mut unique = UniqueNames::default();
     for (name, _) in COMMON.iter() {
         unique.add(name);

@@ -12,9 +12,9 @@ use crate::{Error, Event, Options, Schedule, Task};
 const PLAIN_KEYS: &str = "org.apache.kafka.connect.storage.StringConverter";
 const PLAIN_VALUES: &str = "org.apache.kafka.connect.json.JsonConverter";
 
-/// The keys of a connector that writes a query's rows to `topic` as plain JSON.
-/// `text` is the statement, and `schedule` has its step and its window. Optional keys are left out if they have their
-/// defaults.
+/// The configuration of a connector that runs the statement `text` periodically, and writes its rows to `topic` as
+/// plain JSON. A *step* is one period of `every.ms`. Its run starts `delay.ms` after its end, and reads the records of
+/// the last `window.ms`. Optional keys are left out if they have their defaults.
 pub fn config(text: &str, schedule: &Schedule, options: &Options, topic: &str) -> BTreeMap<String, String> {
     let mut keys = vec![
         ("connector.class", "sql-query".to_owned()),
@@ -22,14 +22,16 @@ pub fn config(text: &str, schedule: &Schedule, options: &Options, topic: &str) -
         ("every.ms", schedule.every_ms.to_string()),
         ("window.ms", schedule.window_ms.to_string()),
         ("topic", topic.to_owned()),
-        // The connector then opens envelopes and converts values to their schemas' types, as an interactive query does.
+        // The connector then unwraps envelopes, such as the change events of captured tables, and converts values to
+        // their schemas' types, as an interactive query does.
         ("typed.json", "true".to_owned()),
         ("key.converter", PLAIN_KEYS.to_owned()),
         ("value.converter", PLAIN_VALUES.to_owned()),
         ("value.converter.schemas.enable", "false".to_owned()),
-        // A value that does not fit its use then fails the query, instead of counting as null.
+        // An invalid value, such as text in a sum, then fails the query, instead of counting as null.
         ("invalid.values", "fail".to_owned()),
     ];
+    // `from` is a time in the first step. Without it, the connector starts at the current time.
     match schedule.from_ms {
         None => {}
         // 0 stands for the time of the topics' first record.
@@ -39,12 +41,15 @@ pub fn config(text: &str, schedule: &Schedule, options: &Options, topic: &str) -
     if schedule.delay_ms != Schedule::DEFAULT_DELAY_MS {
         keys.push(("delay.ms", schedule.delay_ms.to_string()));
     }
+    // These columns are read as text, whatever their values are.
     if !options.text_columns.is_empty() {
         keys.push(("text.columns", options.text_columns.join(",")));
     }
+    // An alert writes a row only if the previous step had none with the same `_key` column.
     if options.is_alert {
         keys.push(("alert", "true".to_owned()));
     }
+    // The query then skips a record with an unreadable value, instead of failing.
     if options.skips_errors {
         keys.push(("errors.tolerance", "all".to_owned()));
     }
@@ -90,6 +95,7 @@ impl Check {
 
     /// The task whose events the check needs.
     pub fn task(text: &str, schedule: &Schedule) -> Task {
+        // `Task::Check` reports errors and warnings without a run. `None` starts the schedule at the current time.
         Task::Check(text.to_owned(), Schedule { from_ms: None, ..schedule.clone() })
     }
 
@@ -104,6 +110,7 @@ impl Check {
                 self.windowed.extend((!is_latest).then(|| topic.clone()));
                 self.inputs.insert(topic);
             }
+            // `Waiting` says why the query would wait for records.
             Event::Warning(text) | Event::Waiting(text) => self.warnings.push(text),
             _ => {}
         }

@@ -35,11 +35,12 @@ pub(crate) enum Conversion {
     Decimal(i32, ByteText),
     /// An object with the members `scale` and `value`.
     ScaledDecimal(ByteText),
-    /// A number of days, or else of units with this many nanoseconds. Protobuf has objects for dates and times of day.
+    /// A date as a number of days, or a time as a number of units that have this many nanoseconds. Protobuf has
+    /// objects for dates and times of day.
     Time(Kind, i64),
     /// A duration as a number of microseconds.
     Microseconds,
-    /// A double that may be written as an integer.
+    /// A floating-point value whose JSON may look like an integer, and must get a fraction.
     Real,
     /// A time as text whose final `Z` is dropped, because it has no zone.
     WithoutZone,
@@ -87,9 +88,12 @@ pub(crate) struct Member {
 }
 
 impl Conversion {
-    /// Resolves the shape with which values were `written` against the `newest` one of their type.
-    /// `bytes` also identifies the format: only Avro has `ByteText::Characters`.
+    /// Returns what to do with values that were stored with the shape `written`, so that they fit `newest`, the shape
+    /// of the same field in the topic's newest schema. `bytes` also identifies the format: only Avro has
+    /// `ByteText::Characters`.
     pub(crate) fn between(written: &Shape, newest: &Shape, bytes: ByteText) -> Conversion {
+        // Only the written shape says how a decimal or a time is encoded, and each has one final form, so `newest` does
+        // not matter.
         if let Some(conversion) = Conversion::of_logical_type(written, bytes) {
             return conversion;
         }
@@ -102,6 +106,7 @@ impl Conversion {
         };
         let is_plain = |shape: &Shape| shape.detail.is_none() && shape.encoding == Encoding::Plain;
 
+        // A kind is `None` for a type that no column can hold, such as one that is nested too deeply.
         match (written.kind, newest.kind) {
             _ if bytes == ByteText::Characters && is_union(written) => Branch::between(written, newest),
             // The JSON of such a type, as of Protobuf's `Duration`, does not have the structure of its shape.
@@ -109,6 +114,7 @@ impl Conversion {
             (Some(Kind::Struct), Some(Kind::Struct)) if is_plain(newest) => Members::between(written, newest, bytes),
             // The newest type is no plain struct, so the fields are only converted to the forms of their own types.
             (Some(Kind::Struct), _) => Members::between(written, written, bytes),
+            // A list or a map whose parts need no conversion is left alone as a whole.
             (Some(Kind::List), _) => match part(0) {
                 Conversion::Unchanged => Conversion::Unchanged,
                 element => Conversion::List(Box::new(element)),
@@ -133,7 +139,8 @@ impl Conversion {
             // Avro's decoder always writes a fraction, so only the other formats need one added.
             (Some(Kind::Float | Kind::Double), _) if bytes == ByteText::Base64 => Conversion::Real,
             (Some(Kind::Int | Kind::Long), Some(Kind::Float | Kind::Double)) => Conversion::Real,
-            // A later schema has said what the number counts.
+            // If the newest schema declares the integer to be a date, a time or a duration, older values are read as
+            // one too.
             (Some(Kind::Int | Kind::Long), _) => match Conversion::of_logical_type(newest, bytes) {
                 Some(conversion @ (Conversion::Time(..) | Conversion::Microseconds)) => conversion,
                 _ => Conversion::Unchanged,
@@ -178,6 +185,7 @@ impl Conversion {
             Conversion::List(element) => element.add_surprises(found),
             // Only a map's values can have members.
             Conversion::Map(parts) => parts[1].add_surprises(found),
+            // An Avro union needs no visit, because only Protobuf has `Symbols` and moved fields.
             _ => {}
         }
     }
@@ -394,7 +402,7 @@ impl Members {
         for field in added {
             // A missing field is null anyway.
             let Some(default) = field.default.as_deref().filter(|json| *json != "null") else { continue };
-            // Its column rejects a default that cannot be converted.
+            // A default that cannot be converted stays as it is, and its column then rejects it.
             let is_real = matches!(field.kind, Some(Kind::Float | Kind::Double));
             let conversion = if is_real { Conversion::Real } else { Conversion::between(field, field, bytes) };
             let converted = conversion.apply(default).unwrap_or(Cow::Borrowed(default));
@@ -420,8 +428,8 @@ fn fields_by_name(shape: &Shape) -> BTreeMap<&str, &Shape> {
     fields(shape).map(|field| (field.name.as_str(), field)).collect()
 }
 
-/// Avro identifies a renamed field by an alias, and Protobuf by its number. A standing query can meet a schema that is
-/// newer than its own, so the written field may have the alias too.
+/// Avro identifies a renamed field by an alias, and Protobuf by its number. A query that keeps running can meet a
+/// schema that is newer than its own, so the written field may have the alias too.
 fn is_renamed(written: &Shape, newest: &Shape) -> bool {
     newest.aliases.contains(&written.name) || written.aliases.contains(&newest.name) || has_same_number(written, newest)
 }

@@ -18,21 +18,25 @@ pub(crate) struct Declared {
 }
 
 impl Declared {
-    /// `None` where the schema allows several types.
-    /// `shape` is the field's declared type, and `bytes` is how its format writes bytes in JSON.
+    /// The SQL type of a field, or `None` if the schema does not give it a single one. `bytes` is how the field's
+    /// format writes bytes in JSON.
+    ///
+    /// `shape` is the declared type. Its `kind` is the nearest Iceberg type, if there is one, and its `detail` is what
+    /// that type cannot express. Its `encoding` is how the values are written.
     pub(crate) fn of(shape: &Shape, bytes: ByteText) -> Option<Declared> {
         let plain = |kind| Declared { kind, is_decimal: false, texts: None, bytes: None };
         let text = |sort| Declared { texts: Some(sort), ..plain(Type::Text) };
         let kind = match (shape.detail, shape.kind) {
-            // A substitute only stands in for a type, such as a union, whose JSON has another form.
+            // With `Substitute`, the kind does not describe the JSON, as when a struct stands in for a union.
             (Some(Detail::Substitute), _) | (None, None) => return None,
             (Some(Detail::Duration), _) => return Some(text(Sort::Duration)),
-            // These are longs or strings in the schema. A query sees them as the times that they stand for.
+            // `Nanos` and `Iso` are longs and strings in the schema. A query sees them as the times that they stand
+            // for.
             (Some(Detail::Nanos(kind) | Detail::Iso(kind)), _) | (None, Some(kind)) => kind,
         };
         Some(match (kind, shape.encoding) {
-            // A decimal without a fraction is an integer. `Unscaled` also covers a decimal whose kind is a string
-            // because of its size.
+            // A decimal without a fraction is an integer. `Unscaled` has a decimal's scale, and also covers one whose
+            // kind is a string because of its size. With `VariableScale`, each value has its own scale.
             (Kind::Decimal { scale: 0, .. }, _) | (_, Encoding::Unscaled(..=0)) => plain(Type::Integer),
             (Kind::Decimal { .. }, _) | (_, Encoding::Unscaled(_) | Encoding::VariableScale) => {
                 Declared { is_decimal: true, ..plain(Type::Real) }

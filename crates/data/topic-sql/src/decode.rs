@@ -118,17 +118,20 @@ impl Decoding {
         self.mask_text.is_some_and(|mask| text.contains(mask))
     }
 
-    /// Decodes the key (0) or the value (1). Only a failure of the registry is an error.
+    /// Decodes the key (0) or the value (1). The only errors are a failure of the registry and the query's
+    /// cancellation.
     pub(crate) fn decode(&mut self, session: &Session, record: &ConsumerRecord, part: usize) -> Result<Part> {
         let Some(bytes) = [&record.key, &record.value][part] else { return Ok(Part::Raw) };
         // The schema id can be in a header instead of a prefix. Of several such headers, the last counts.
         let header = record.headers.iter().rfind(|header| header.key == ID_HEADERS[part]);
         let header = header.and_then(|header| header.value.as_deref());
+        // The bytes seem to be in the wire format if that header exists, or if they start with the prefix of a schema
+        // id.
         if !seems_framed(bytes, header) {
             return Ok(Part::Raw);
         }
 
-        // A `long` starts with a zero byte, and so does one binary key in 256.
+        // A big-endian `long` usually starts with a zero byte, like the wire format, and so does one binary key in 256.
         // Such bytes may only look like the wire format, so they stay raw if they cannot be decoded.
         let is_long = header.is_none() && bytes.len() == size_of::<i64>();
         let may_be_raw = is_long || (header.is_none() && part == 0);
@@ -137,8 +140,8 @@ impl Decoding {
             return Ok(failed(&NO_REGISTRY));
         };
 
-        // Opening finds the schema and separates the payload from its id. Only a schema that is not cached needs a
-        // request.
+        // Opening finds the schema and separates the payload from its id. Only a schema that is not cached (`Missing`)
+        // needs a request, for which `wait` blocks the query's thread.
         let opened = match decoder.open_cached(bytes, header) {
             Ok(Lookup::Ready(payload)) => Ok(payload),
             Ok(Lookup::Missing(_)) if may_be_raw && self.failed_lookups >= MAX_FAILED_LOOKUPS => return Ok(Part::Raw),
@@ -158,8 +161,10 @@ impl Decoding {
             return Ok(failed(&error));
         }
 
-        // Other data can decode by chance: a `long`, or Protobuf with unknown fields. The result then counts only if
-        // the topic is known to use the schema, from another record or from its subjects.
+        // Other data can decode by chance: a `long`, or Protobuf with unknown fields. `may_be_other_data` recognizes
+        // both. The result then counts only if the topic is known to use the schema: from another record, or because a
+        // registry subject that is named after the topic has it. A GUID needs no check, because it counts only in a
+        // header.
         if let SchemaId::Id(id) = payload.id {
             let is_trusted = match self.trusted.get(&(part, id)) {
                 // A record that cannot be anything else shows that the topic uses the schema.

@@ -177,7 +177,8 @@ pub(crate) fn misreadings(text: &str) -> Vec<String> {
     warnings
 }
 
-/// Turns `try_cast(x AS REAL)` into `try_cast(x ,'REAL')`, which SQLite can parse. Everything keeps its position.
+/// Turns `try_cast(x AS REAL)` into `try_cast(x ,'REAL')`, which SQLite can parse as the call of a function that Vltava
+/// registers. That function casts to a number, and returns null where it cannot. Everything keeps its position.
 pub(crate) fn translated(text: &str) -> String {
     let tokens = tokens::of(text);
     let mut result = text.to_owned();
@@ -190,14 +191,16 @@ pub(crate) fn translated(text: &str) -> String {
         } else if token.is(")") {
             calls.pop();
         } else if let Some(call) = calls.last().filter(|call| call.is("try_cast") && before.is("AS")) {
-            // `token` is the type. DOUBLE PRECISION has a second word.
+            // `token` is the type, and the next token is at `position + 2`. DOUBLE PRECISION has a second word.
             let last = tokens.get(position + 2).filter(|next| next.is("PRECISION")).unwrap_or(&token);
             let (range, replacement) = match token.is(TEXT_TYPES) || token.is("BLOB") {
-                // Such a cast never fails, so SQLite's own CAST serves.
+                // A cast to text or to a blob never fails, so SQLite's own CAST serves.
                 true => (call.start..call.end(), "CAST".to_owned()),
                 false => (before.start..last.end(), format!(",'{}'", token.text)),
             };
-            // Spaces keep the length, so that SQLite's error positions also hold for the user's text.
+            // Spaces keep the length, so that SQLite's error positions also hold for the user's text. The replacement
+            // is too long only if no space follows AS, as in `AS"REAL"`. The text then stays as it is, and SQLite
+            // rejects it.
             if let Some(spaces) = range.len().checked_sub(replacement.len()) {
                 result.replace_range(range, &(replacement + &" ".repeat(spaces)));
             }

@@ -33,7 +33,7 @@ pub(crate) fn check_syntax(text: &str) -> Result<()> {
     let limits = Limits::default();
     // `translated` rewrites `try_cast` into syntax that SQLite can parse.
     match sandbox::open(&limits).and_then(|connection| connection.prepare(&dialect::translated(text)).map(drop)) {
-        // The tables and some functions are added when the query runs.
+        // The tables and some functions are added when the query runs, so there are no tables to suggest columns from.
         Err(error) if !advice::message(&error).starts_with("no such ") => Err(advice::explain(&error, &limits, &[])),
         _ => Ok(()),
     }
@@ -106,10 +106,12 @@ impl Engine {
                 Err(error) => error,
             };
             let Some(name) = advice::missing_table(&error) else {
+                // `has_values` is false if the sample of records, from which the columns are inferred, had no value.
                 let is_any_empty = self.tables.iter().any(|table| !table.has_values);
                 let lacks_column = advice::missing_column(&error).is_some();
                 self.lacks_records = is_any_empty && lacks_column;
-                // A connector without `typed.json` does not open envelopes, which may be why the column is missing.
+                // A connector without `typed.json` does not unwrap change events or Connect's envelopes, which may be
+                // why the column is missing.
                 if lacks_column && self.tables.iter().any(|table| table.has_closed_envelopes) {
                     return Err(Error::invalid(format!("{}; {CLOSED_ENVELOPES}", self.explain(&error))));
                 }
@@ -142,6 +144,7 @@ impl Engine {
         if table.is_captured || !tokens.iter().any(|token| token.is("try_cast")) {
             return;
         }
+        // These are the columns that read a field of the records' values, and that no schema declares.
         for column in table.columns.iter_mut().filter(|column| column.field.is_some() && column.declared.is_none()) {
             let is_scalar = matches!(column.kind, Type::Integer | Type::Real | Type::Text);
             column.is_forced_to_text |= is_scalar && dialect::only_tries_to_cast(&tokens, &column.name);
@@ -164,39 +167,45 @@ impl Engine {
         Ok(())
     }
 
-    /// Reports what the syntax tree shows, and adds the guards.
-    /// `is_resumed` says whether a standing query continues from an earlier run.
+    /// Reports the errors and warnings that the syntax tree shows, and adds the guards. `is_resumed` is true if a
+    /// standing query continues from an earlier run.
     fn analyze(&mut self, is_resumed: bool) -> Result<()> {
         let session = &self.session;
         let topics: Vec<_> = self.tables.iter().map(|table| (table.name.as_str(), &table.columns[..])).collect();
         let mut analysis = Analysis::of(&self.text, &topics, &|| session.check().is_err());
-        // An analysis that was stopped is of no use, so the query fails with the reason here.
+        // The closure stops the analysis at a cancellation or a limit, which then fails the query here.
         session.check()?;
         let names = tokens::names(&self.text);
         // SQLite ignores case, so it may read another field than the one that has exactly the statement's name.
         analysis.errors.extend(self.tables.iter().filter_map(|table| table.misread_field(&names)));
 
         let options = &session.options;
-        // A field can have changed its type since the start, and a query that skips errors must survive a restart.
+        // An error is a use that would give a wrong result, such as text in a sum. `tolerates_invalid_values` makes it
+        // a warning. `skips_errors` does so only after a restart, which the query must survive even if a field has
+        // changed its type since the first start.
         let goes_on = options.tolerates_invalid_values || (is_resumed && options.skips_errors);
         if let Some(message) = analysis.errors.first().filter(|_| !goes_on) {
             return Err(Error::invalid(message));
         }
+        // `misreadings` warns of syntax that SQLite accepts with another meaning, by taking a part of it for an alias.
         let warnings = analysis.errors.into_iter().chain(analysis.warnings).chain(dialect::misreadings(&self.text));
         for warning in warnings {
             session.warn(warning)?;
         }
-        // The JSON operators record what they find at these paths. The late checks judge that after each run.
+        // The JSON operators record what they find at the statement's JSON paths. Late checks are uses of values, such
+        // as sorting by a nested one, that `report_values` can judge only after a run.
         *session.paths.lock() = Paths::new(analysis.paths, analysis.late_checks);
         self.shapes = analysis.shapes;
 
         // A tolerant query takes null for an invalid value, with a warning, instead of failing.
         let is_tolerant = options.is_tolerant();
+        // The analysis is incomplete if it could not add all needed guards. Its `text` is the statement with the
+        // guards, or `None` if that is unchanged.
         let mut is_incomplete = analysis.is_incomplete;
         if let Some(text) = analysis.text {
             let guards = Guards::register(&self.connection, analysis.guards, is_tolerant);
             let guards = guards.map_err(|error| self.explain(&error))?;
-            // The calls can take a statement beyond SQLite's limits.
+            // The guards can take a statement beyond SQLite's limits.
             if self.connection.prepare(&text).is_ok() {
                 self.guarded = Some((text, guards));
             } else {
@@ -213,7 +222,6 @@ impl Engine {
     }
 
     /// Warns of options that have no effect, or another one than the user may expect.
-    /// An option without effect would be a silent mistake.
     fn check_options(&self) -> Result<()> {
         let options = &self.session.options;
         let columns = || self.tables.iter().flat_map(|table| &table.columns);
@@ -277,6 +285,7 @@ impl Engine {
         // A place is an expression over one table. Its search is a query for a record that has the value there.
         let search = |place: &Place| {
             let table = self.tables.iter().find(|table| table.name == place.table)?;
+            // The search reads only what the scans of this run were limited to.
             let text = place.search(&table.scanned_bounds());
             let position = |row: &rusqlite::Row<'_>| Ok((row.get::<_, i32>(0)?, row.get::<_, i64>(1)?));
             let found = self.connection.query_row(&text, &[(":value", &report.value)], position);

@@ -83,7 +83,7 @@ impl Error {
         }
     }
 
-    /// `source` is a topic or one of its partitions.
+    /// Converts the error of a request that reads `source`, which is a topic or one of its partitions.
     pub(crate) fn of_cluster(source: &str, error: &AdminError) -> Error {
         match (error.code(), error) {
             (Some(ErrorCode::TopicAuthorizationFailed), _) => {
@@ -92,7 +92,8 @@ impl Error {
             (Some(ErrorCode::OffsetOutOfRange), _) => {
                 Error::new(ErrorKind::Deleted, format!("records of {source} were deleted before the query read them"))
             }
-            // A request that fails for good, as after a failed authentication, would not succeed later either.
+            // A non-retriable error, such as a failed authentication, is not `Unavailable`, which suggests a later
+            // attempt.
             (_, AdminError::Request(cause)) if !cause.is_retriable() => {
                 Error::new(ErrorKind::Denied, format!("cannot read {source}: {error}"))
             }

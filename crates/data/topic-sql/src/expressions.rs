@@ -81,7 +81,7 @@ fn of_arithmetic(left: &Term, operator: Operator, right: &Term) -> Term {
         unit: left.unit.filter(|_| is_shifted),
         is_constant: left.is_constant && right.is_constant,
         is_computed: true,
-        // Only these operators are computed in decimal arithmetic.
+        // Only these operators are computed exactly if an operand comes from a column of decimals.
         is_decimal: (left.is_decimal || right.is_decimal) && matches!(operator, Add | Subtract | Multiply),
         ..Term::default()
     }
@@ -98,12 +98,14 @@ fn range_distance<'a>(window: &'a Window<'a>) -> Option<&'a Expr<'a>> {
 
 impl Walk<'_> {
     /// Visits an expression and its operands, adds the guards that they need, and returns what is known of it.
+    /// `scope` resolves the names of columns and aliases. Warnings and errors go to `self.found`.
     pub(crate) fn term(&mut self, expression: &Expr<'_>, scope: &Scope<'_>) -> Term {
         match expression {
-            // The walk was told to stop. Nothing checks the use of a null, so this ends it quickly.
+            // The query was cancelled or has reached a limit, so the result is not used. Nothing checks the use of a
+            // null, so this ends the walk quickly.
             _ if (self.must_stop)() => Term::of_literal(Value::Null),
             Expr::Literal(literal) => of_literal(literal),
-            // `:start` or `:end`.
+            // The only parameters are `:start` and `:end`, the bounds of the query's time range.
             Expr::Variable(_) => Term { class: Class::Integer, is_constant: true, ..Term::of_time(Unit::Milliseconds) },
             Expr::Id(name) => of_name(None, name.0, scope),
             Expr::Qualified(table, name) | Expr::DoublyQualified(_, table, name) => {
@@ -121,7 +123,8 @@ impl Walk<'_> {
             Expr::InList { lhs, rhs, .. } => {
                 let value = self.visit(lhs, scope);
                 let items: Vec<_> = rhs.unwrap_or_default().iter().map(|item| self.visit(item, scope)).collect();
-                // `x IN (items)` compares with the whole JSON text of an array, and not with its items.
+                // `x IN (items)` compares with the whole JSON text of an array, and not with its items. A single item
+                // that is such a text gets a warning with this remedy.
                 if let [item] = &items[..] {
                     self.use_as_one_text(item, "write IN (SELECT value FROM json_each(…))");
                 }
@@ -130,6 +133,7 @@ impl Walk<'_> {
             }
             Expr::InSelect { lhs, rhs, .. } => {
                 let value = self.visit(lhs, scope);
+                // `select` visits a subquery and returns its columns, or `None` if they are unknown.
                 if let Some([column]) = self.select(rhs, Some(scope)).as_deref() {
                     self.use_in_query(&value, rhs, column);
                 }
@@ -161,7 +165,8 @@ impl Walk<'_> {
                 if is_among(&name, "regexp_extract regexp_substr regexp_replace split_part") {
                     result.sampling_guard = self.sample(expression);
                 }
-                // If the statement gives one time in several forms, these results must be compared as instants.
+                // If the statement gives one time in several forms, such as a day from `date` and from `date_trunc`,
+                // these results must be compared as instants. `collate_by_time` adds a COLLATE clause that does so.
                 if self.mixes_time_forms && signatures::gives_time_without_offset(&name, arguments.len()) {
                     self.collate_by_time(expression);
                     result = Term { is_ordered_by_time: true, has_time_collation: true, ..result };
@@ -352,6 +357,7 @@ impl Walk<'_> {
         // A quirk is why comparing a value as text may mislead, as for an enum. The result has that of the member at
         // the path.
         let outer = json.quirk.as_ref().zip(path.as_deref());
+        // `of_path` warns if the value is a key with an envelope, and the path misses that envelope.
         self.found.warnings.extend(outer.and_then(|(quirk, path)| quirk.of_path(path)));
         let quirk = outer.and_then(|(quirk, path)| quirk.at(path));
         Term { is_json: operator == "->", is_constant: json.is_constant, quirk, places, ..Term::nested(path) }
@@ -376,6 +382,7 @@ impl Walk<'_> {
         }
         let results = branches.iter().map(|(_, then)| then).chain(otherwise);
         let results: Vec<_> = results.map(|result| self.visit(result, scope)).collect();
+        // A literal time or duration among the results gets the collation of the others, because its form may differ.
         self.use_as_choices(&results);
         // The conditions may depend on the record, even if all results are constant.
         Term { is_constant: false, ..one_of(results, scope) }
@@ -432,6 +439,7 @@ impl Walk<'_> {
             } else if is_among(name, "hex length octet_length") && argument.term.bytes.is_some() {
                 // A schema says that the text stands for bytes, so a guard decodes it first.
                 self.use_as_bytes(&argument);
+            // `is_nested` means that the value comes from inside a field.
             } else if name == "hex" && argument.term.is_nested {
                 let written = tree::written(argument.expression);
                 self.found.warnings.push(format!(

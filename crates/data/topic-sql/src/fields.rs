@@ -69,7 +69,8 @@ impl<'a> Field<'a> {
     /// Its JSON in the form of its type.
     #[inline]
     pub(crate) fn typed(&self) -> Result<Cow<'a, str>, String> {
-        // A column has its own rule for integers among doubles.
+        // `Conversion::Real` is for a double that may be written as an integer. It is not applied here, because
+        // `row::of_field` converts such an integer for its column.
         if matches!(self.conversion, Conversion::Real) {
             return Ok(Cow::Borrowed(self.json));
         }
@@ -129,7 +130,7 @@ impl<'a> Opened<'a> {
             return operation == "\"d\"";
         }
         let mut is_marked = false;
-        // A scan reports a value that is not valid, so the error is ignored here.
+        // The error is ignored, because the scan of the table reports a value that is not valid.
         let _ =
             row::members(self.json, &mut |name, json| is_marked |= name == DELETED && json.trim_matches('"') == "true");
         is_marked || self.json == "null"
@@ -145,7 +146,8 @@ impl<'a> Opened<'a> {
         let mut is_present = shape.is_some_and(|shape| conversion::fields(shape).any(|field| field.name == name));
         if !is_present {
             let needs_outer = false;
-            // A default comes from the newest schema, and not from the event. A scan reports a value that is not valid.
+            // A default comes from the newest schema, and not from the event. The error is ignored, because the scan of
+            // the table reports a value that is not valid.
             let _ =
                 self.for_each_field(needs_outer, |field| is_present |= field.place.name == name && !field.is_default);
         }
@@ -303,6 +305,7 @@ fn for_each_member(
 }
 
 /// Passes each member of a record to `take`, with the defaults and the other names that the newest schema adds.
+/// `is_shown` says whether `SELECT *` has the members. Fails unless `json` is a valid object.
 #[inline]
 fn for_each_of_record(
     json: &str,
@@ -311,13 +314,16 @@ fn for_each_of_record(
     is_shown: bool,
     take: &mut impl FnMut(Field<'_>),
 ) -> Result<(), String> {
+    // Only the conversion of a struct has `members`: the differences between the record's schema and the newest one.
+    // Without it, each member is passed as it was written.
     let Some(members) = conversion.members() else {
         return row::members(json, &mut |name, json| {
             take(Field::new(Place { layer: layer(&name), name: &name, is_shown }, json, &Conversion::Unchanged));
         });
     };
 
-    // The defaults come first, so that a member which its JSON Schema does not declare replaces them.
+    // These are the fields that only the newest schema has. With JSON Schema, a record can have such a member although
+    // its own schema does not declare it. The defaults come first, so that this later value replaces them.
     for (name, default) in &members.defaults {
         let field = Field::new(Place { layer: layer(name), name, is_shown }, default, &Conversion::Unchanged);
         take(Field { is_default: true, ..field });
@@ -328,12 +334,14 @@ fn for_each_of_record(
     row::members(json, &mut |name, json| {
         let member = members.get(&name);
         let conversion = member.map_or(&Conversion::Unchanged, |member| &member.conversion);
+        // `new_name` is set if the newest schema has renamed the field since this record was written.
         let new_name = member.and_then(|member| member.new_name.as_deref());
         // The flags are `is_shown` and `is_former`. `*` shows a renamed field only under its newest name.
         take_named(&name, json, conversion, is_shown && new_name.is_none(), false);
         if let Some(new_name) = new_name {
             take_named(new_name, json, conversion, is_shown, false);
         }
+        // A query can also use the field's earlier names, unless another field has taken them.
         for former_name in member.iter().flat_map(|member| &member.former_names) {
             take_named(former_name, json, conversion, false, true);
         }

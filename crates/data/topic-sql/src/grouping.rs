@@ -1,7 +1,8 @@
 //! Finds a column that is neither grouped nor aggregated. SQLite takes its value from any row of the group.
 //!
 //! Expressions are compared by their *canonical* texts, which ignore case, quotes, spaces and qualifiers. A *hidden*
-//! field is a column that `*` leaves out, so the user may not know of it.
+//! field is a column that `*` leaves out, so the user may not know of it. A `Scope` has the columns of a SELECT's
+//! tables: its `column` finds any of them, and its `has_own_column` ignores hidden fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,8 @@ use crate::scopes::{Scope, alias_name, column_number};
 use crate::tokens::{self, is_among};
 use crate::{signatures, tree};
 
-/// The warning for one SELECT. `uses` are the expressions of HAVING and ORDER BY.
+/// The warning about the first ungrouped column of one SELECT, or `None` if there is none. `windows` are those of its
+/// WINDOW clause, and `uses` are the expressions of HAVING and ORDER BY.
 pub(crate) fn objection<'a>(
     results: &[ResultColumn<'_>],
     group_by: Option<&[Expr<'_>]>,
@@ -28,7 +30,7 @@ pub(crate) fn objection<'a>(
         search.visit(expression);
     }
     // From here on, `search.column` is for the other clauses. The result's expressions count as grouped there, because
-    // they have been judged.
+    // they have been searched already.
     let selected_column = search.column.take();
     search.groups.extend(selected.iter().map(|(expression, _)| tree::canonical_of(expression)));
     for window in windows {
@@ -49,7 +51,8 @@ pub(crate) fn objection<'a>(
         // So only a column in the other clauses gets the warning.
         (1, true) => return None,
         (1, false) => search.column?,
-        // What `*` has is not searched. A topic's surely includes ungrouped columns, and a subquery's may not.
+        // The columns of `*` are not searched. For a topic they certainly include ungrouped ones, but a subquery may
+        // have only grouped ones.
         (_, true) => scope.reads_topic().then(|| "a column of *".to_owned())?,
         (_, false) => selected_column.or(search.column)?,
     };
@@ -68,7 +71,7 @@ pub(crate) fn ungrouped_condition(
 ) -> Option<String> {
     let selected = selected(results);
     let mut search = Search::of_groups(&selected, group_by, scope);
-    // `hidden_alias` judges an alias that has a column's name.
+    // Aliases count as grouped. One that is also the name of a column is checked by `hidden_alias` instead.
     search.groups.extend(selected.into_iter().filter_map(|(_, alias)| alias));
     search.visit(having);
 

@@ -41,7 +41,7 @@ pub(crate) fn limit_thread(bytes: u64) -> bool {
     *IS_WRAPPED
 }
 
-/// Whether a failed allocation was beyond the query's own limit.
+/// Whether each query has its own limit. Otherwise all queries share one.
 pub(crate) fn is_per_query() -> bool {
     *IS_WRAPPED
 }
@@ -76,8 +76,8 @@ impl Drop for Reservation {
     }
 }
 
-/// Puts the counting functions in place of SQLite's allocator.
-/// `None` if SQLite is initialized already.
+/// Puts the counting functions in place of SQLite's allocator, and keeps the original ones in `DEFAULT` for them to
+/// call. `None` if SQLite is initialized already, or if its allocator lacks one of these functions.
 fn wrap() -> Option<()> {
     // SAFETY: the struct has only optional functions and a raw pointer, for which zero is valid.
     let mut methods: ffi::sqlite3_mem_methods = unsafe { std::mem::zeroed() };
@@ -89,6 +89,7 @@ fn wrap() -> Option<()> {
         Allocator { allocate: methods.xMalloc?, resize: methods.xRealloc?, free: methods.xFree?, size: methods.xSize? };
     DEFAULT.set(default).ok()?;
 
+    // The other functions, such as `xSize`, stay, because the blocks still come from the original allocator.
     methods.xMalloc = Some(allocate);
     methods.xRealloc = Some(resize);
     methods.xFree = Some(free);

@@ -1,5 +1,6 @@
 //! Holds back the rows of a step until its end, for a query that waits through outages. Such a query runs an
-//! interrupted step again, and its caller must not get the same rows twice.
+//! interrupted step again, and its caller must not get the same rows twice. A step is one run of a standing query, for
+//! one time window.
 
 use std::collections::VecDeque;
 
@@ -17,7 +18,8 @@ pub(crate) struct HeldRows {
 }
 
 impl HeldRows {
-    /// Appends to `ready` what the caller may have after this event.
+    /// Appends to `ready` what the caller may have after this event. A step sends `StepStart`, its rows, and then a
+    /// `Step` with its window, which releases the rows. All events but rows are passed on at once.
     /// A query that takes more than one attempt for a step starts it again with another `StepStart`. That drops the
     /// held rows, or fails if some were passed on already.
     pub(crate) fn take(&mut self, event: Event, ready: &mut VecDeque<Event>) -> Result<()> {

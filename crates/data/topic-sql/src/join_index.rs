@@ -58,8 +58,9 @@ impl JoinIndex {
     }
 }
 
-/// Values that SQLite can find equal have the same hash. It converts between numbers and their text, a time has
-/// several forms, and a `char(n)` has padding.
+/// Hashes the values of the join columns, so that values that SQLite can find equal have the same hash. SQLite converts
+/// between numbers and their text, so both are hashed as an `f64`. A time has several forms, and a `char(n)` has
+/// trailing spaces as padding.
 fn hash<'a>(values: impl Iterator<Item = &'a Value>) -> u64 {
     let mut hasher = DefaultHasher::new();
     for value in values {
@@ -72,7 +73,8 @@ fn hash<'a>(values: impl Iterator<Item = &'a Value>) -> u64 {
                 Ok(number) => number,
                 Err(_) => {
                     let text = text.trim_end_matches(' ');
-                    // Text that stands for a time or a duration is hashed by that measure, and other text by its bytes.
+                    // A `Measure` is the nanoseconds of a text that is a time or a duration. Other text is hashed as it
+                    // is.
                     Measure::of(text).ok_or(text).hash(&mut hasher);
                     continue;
                 }

@@ -67,12 +67,14 @@ impl Sort {
             Type::Real => Sort::Number(Scale::Fractions),
             Type::Boolean => Sort::Boolean,
             Type::Json => Sort::Text,
+            // `texts` is what a sample of the column's values looks like.
             Type::Text => column.texts.clone().unwrap_or(Sort::Text),
         })
     }
 
     /// What a single text looks like: a time, a number, a time of day, a duration, or plain text.
     pub(crate) fn of_text(text: &str) -> Sort {
+        // `nanos_of` accepts any time that starts with its year.
         if TIME.as_ref().is_some_and(|pattern| pattern.is_match(text)) || nanos_of(text).is_some() {
             // Times with different offsets do not sort by their text, so the form keeps the digits of the offset.
             let offset = text.rfind(['+', '-']).filter(|at| *at > DATE_BYTES).unwrap_or(text.len());
@@ -203,6 +205,8 @@ impl Operand {
     }
 
     /// The objection to `self OPERATOR other`. The operator is `=` for any test of equality.
+    /// It is `None` if no rule matches with the sides in this order. A quoted literal that is compared with a number
+    /// matches only with the number on the left, because it needs another remedy.
     fn against(&self, operator: &str, other: &Operand) -> Option<String> {
         let name = &self.written;
         let other_name = &other.written;
@@ -257,7 +261,8 @@ impl Operand {
                 format!("{name} is text, so 9 is more than 10; compare CAST({name} AS REAL) with a number")
             }
             (Sort::Time(form), Sort::Time(other_form)) if !self.is_comparable_time(operator, other) => {
-                // `±` is in the form of a function's result for a named zone.
+                // Only the result of a function that was given a time zone has `±` in its form. The suggestion then has
+                // a placeholder for that zone.
                 let is_zoned = [form, other_form].into_iter().flatten().any(|form| form.contains('±'));
                 let zone = if is_zoned { ", ZONE" } else { "" };
                 format!(

@@ -1,4 +1,6 @@
 //! What a caller gives to a query besides its text.
+//!
+//! A standing query runs again after each step, which is a period of time, over the records of its window.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -69,8 +71,8 @@ pub struct Options {
     /// The first record that is left out.
     pub to: Option<Point>,
     /// Whether values are read as `_value` has them, in their envelopes and without conversion to their schemas' types.
-    /// A nested boolean is then reported as 1 or 0, and the result of a JSON function as text. A connector that has
-    /// always worked so must not change the columns and the types in its topic.
+    /// A nested boolean is then reported as 1 or 0, and the result of a JSON function as text. The query connector sets
+    /// this unless `typed.json` is on, so that an existing connector keeps the columns and the types in its topic.
     pub has_untyped_json: bool,
     /// The partitions, or none for all.
     pub partitions: Vec<i32>,

@@ -31,6 +31,8 @@ struct Found {
     has_numbers: bool,
     has_booleans: bool,
     has_texts: bool,
+    /// Counts what the texts look like, such as numbers or times. Its `sort` is the kind of at least three quarters of
+    /// them, or else plain text.
     texts: Texts,
 }
 
@@ -80,7 +82,7 @@ impl Paths {
         self.found.get(path).is_some_and(|found| found.has_booleans && !found.has_numbers)
     }
 
-    /// For each path that was looked up, the warning that no record has it, and whether that is true.
+    /// For each path that was looked up, the warning that no record has it, and whether the warning applies.
     pub(crate) fn missing(&self) -> Vec<(String, bool)> {
         let warning = |(path, found): (&String, &Found)| {
             let text = format!(
@@ -98,9 +100,11 @@ impl Paths {
         self.checks.iter().filter_map(objection).collect()
     }
 
-    /// Why the values that the run has seen make this use misleading, or `None` if they do not.
+    /// Why the values that the run has seen make this use misleading, or `None` if they do not. A `Sort` is a kind of
+    /// value, and `written` is an expression's text in the statement.
     fn objection(&self, check: &LateCheck) -> Option<String> {
         match check {
+            // The query sorts by the value at a JSON path.
             LateCheck::Order(operand) => {
                 let name = &operand.written;
                 let sorts = self.sorts(operand);
@@ -110,8 +114,12 @@ impl Paths {
                          sorts as a number"
                     ));
                 }
+                // The values have one kind, or there were none. `objection` warns only of numbers as text of different
+                // lengths, where 9 sorts after 10.
                 Operand { sort: sorts.into_iter().next()?, ..operand.clone() }.objection(&Usage::Ordered)
             }
+            // The query sorts by a column that may have such numbers. `texts.sort()` is the kind of the texts seen in
+            // it.
             LateCheck::ColumnOrder(name, written) => {
                 let sort = self.columns.get(name)?.texts.sort()?;
                 Operand { written: written.clone(), sort, origin: Origin::Column }.objection(&Usage::Ordered)

@@ -20,7 +20,7 @@ const INDEXED_COLLATIONS: [&str; 3] = ["BINARY", TIME_COLLATION, PADDED_COLLATIO
 pub(crate) struct Plan {
     /// The positions of the columns that the statement uses.
     pub(crate) used: Vec<usize>,
-    /// What each value that SQLite passes to a scan is compared with.
+    /// For each value that SQLite passes to a scan: the position of a column, and how the column is compared with it.
     arguments: Vec<(usize, Comparison)>,
 }
 
@@ -43,8 +43,8 @@ pub(crate) struct Bounds {
 }
 
 impl Plan {
-    /// Chooses the conditions whose values a scan gets. `size` is about the number of the table's rows.
-    /// It also gives SQLite's planner the plan's cost.
+    /// Chooses the conditions whose values a scan gets, for `xBestIndex` of SQLite's virtual tables. It also gives
+    /// SQLite's planner the plan's cost. `size` is about the number of the table's rows.
     pub(crate) fn choose(info: &mut IndexInfo, columns: &[Column], size: u64) -> Plan {
         let used_bits = info.col_used();
         let used = (0..columns.len()).filter(|column| (used_bits >> column.min(&LAST_COLUMN_BIT)) & 1 == 1).collect();
@@ -64,6 +64,7 @@ impl Plan {
                 Operator::SQLITE_INDEX_CONSTRAINT_LT | Operator::SQLITE_INDEX_CONSTRAINT_LE => Comparison::AtMost,
                 _ => continue,
             };
+            // SQLite knows the right-hand value at planning time only if it is a constant.
             let is_literal = info.rhs_value(index).is_ok_and(|value| value.is_some());
 
             // An `IN` list is not used, because SQLite would start a scan for each of its values.
@@ -71,8 +72,9 @@ impl Plan {
             let is_exact = info
                 .collation(index)
                 .is_ok_and(|name| INDEXED_COLLATIONS.iter().any(|known| name.eq_ignore_ascii_case(known)));
-            // An equality with a value that is not known yet is looked up in the join's index. Otherwise only the
-            // partition, the offset and the timestamp limit what a scan fetches.
+            // A condition is not usable if it needs a value from a table that comes later in this join order. An
+            // equality with a value that is not known yet is looked up in the join's index, a copy of this table's rows
+            // in memory. Otherwise only the partition, the offset and the timestamp limit what a scan fetches.
             let comparison = match comparison {
                 _ if !is_usable || is_list => continue,
                 Comparison::Equal if !is_literal && is_exact => Comparison::Join,
@@ -85,7 +87,8 @@ impl Plan {
         }
 
         let plan = Plan { used, arguments };
-        // The inner side of a join is copied into memory, so a lookup in the smaller table must be the cheaper one.
+        // The inner side of a join is copied into memory, so a lookup in the smaller table must be the cheaper one. The
+        // cube root grows with the size, and keeps a lookup far cheaper than a scan.
         let is_lookup = plan.join_columns().next().is_some();
         // Each bound makes a scan a little cheaper, so that SQLite prefers a plan that has it.
         let scan_cost = SCAN_ROWS as f64 / (1.0 + plan.arguments.len() as f64 / 10.0);

@@ -98,10 +98,13 @@ impl Quirk {
     }
 }
 
-/// The warning for comparing `own` with `other`. `name` gives the text of `own`.
-/// A `Term` is what is known of an expression's values, and `is_ordered` is false for a test of equality.
+/// The warning, if any, for comparing `own` with `other`. `name` gives the SQL text of `own`, and `is_ordered` is false
+/// for a test of equality. A `Term` is what is known of an expression's values: it has a `literal` if the expression
+/// is one, and a `quirk` if SQLite compares its values differently than their type suggests.
 pub(crate) fn of_comparison(own: &Term, name: impl Fn() -> String, is_ordered: bool, other: &Term) -> Option<String> {
     let literal = if let Some(Value::Text(text)) = &other.literal { Some(text.as_str()) } else { None };
+    // An IP address has no quirk, because it is recognized by the literal. `is_constant` means that `own` depends on no
+    // record.
     if is_ordered && !own.is_constant && literal.is_some_and(|text| text.parse::<IpAddr>().is_ok()) {
         return Some(format!(
             "{} is compared as text, so 10.0.0.9 comes after 10.0.0.10; match a network with GLOB '10.0.0.*'",
@@ -115,6 +118,7 @@ pub(crate) fn of_comparison(own: &Term, name: impl Fn() -> String, is_ordered: b
         (Quirk::Uuid, Some(text)) if text.contains(|letter: char| letter.is_ascii_uppercase()) => {
             "is a UUID in lower case, and is compared as text; write the other side in lower case".to_owned()
         }
+        // The literal is in PostgreSQL's syntax for an array, such as `{1,2}`.
         (Quirk::Array, Some(text)) if text.starts_with('{') => {
             "is an array in JSON, such as '[1,2]'; for an empty one, compare its json_array_length with 0".to_owned()
         }
@@ -136,6 +140,7 @@ pub(crate) fn of_comparison(own: &Term, name: impl Fn() -> String, is_ordered: b
 fn may_equal_key(key: &Quirk, has_envelope: bool, other: &Term) -> bool {
     match &other.literal {
         Some(Value::Text(text)) => text.starts_with('{') && has_envelope == split_envelope(text).is_some(),
+        // `is_structure` marks a field that holds objects or arrays.
         _ => other.quirk.as_deref() == Some(key) || (!has_envelope && (other.is_json || other.is_structure)),
     }
 }

@@ -1,5 +1,7 @@
 //! Keeps the rows of a connector that starts in the past. They have past timestamps, so the retention of their topic
 //! could delete them at once, while the records from which they come remain.
+//!
+//! The connector runs a query once for each *step* of time, and writes the resulting rows to a topic.
 
 use std::time::Duration;
 
@@ -34,7 +36,8 @@ impl Backfill {
     }
 
     /// Gives a new topic the longest retention of the inputs, if its own would delete the first rows. An existing topic
-    /// is not changed. Returns what the user must know.
+    /// is not changed. Call it once the topic exists. Returns a note for the user, or `None` if no change would
+    /// help or none is needed.
     pub async fn keep_rows(&self, admin: &Admin) -> Option<String> {
         let topic = &self.topic;
         let wanted_ms = match self.needed_retention_ms(admin).await {
@@ -83,6 +86,7 @@ impl Backfill {
 async fn retention_ms(admin: &Admin, topic: &str) -> Result<i64, AdminError> {
     let mut attempts = 1;
     let entries = loop {
+        // The default options request neither synonyms nor documentation.
         let described = admin.describe_configs([ConfigResource::topic(topic)], Default::default()).await;
         match described.into_values().next().unwrap_or(Err(AdminError::Unanswered("describe_configs"))) {
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) && attempts < ATTEMPTS => {

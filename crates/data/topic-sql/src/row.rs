@@ -34,6 +34,8 @@ pub(crate) fn members<'a>(json: &'a str, take: &mut dyn FnMut(Cow<'a, str>, &'a 
         return Err("it is not a JSON object".to_owned());
     }
     let mut read = || {
+        // `open` and `more` consume a bracket or a comma, and return whether a member follows. `skip` returns the text
+        // of a value.
         let mut has_more = scanner.open(b'}')?;
         while has_more {
             let name = scanner.name()?;
@@ -86,6 +88,8 @@ pub(crate) fn of_field(json: &str, column: &Column, kind: &mut Type) -> Result<V
     let found = Type::of_json(json);
     match (*kind, found) {
         (_, Type::Unknown) => Ok(Value::Null),
+        // The user has requested this column as text. A string loses its quotes, and any other value keeps its JSON
+        // text.
         (_, Type::Text) if column.is_forced_to_text => unquoted(json).map(Value::Text),
         _ if column.is_forced_to_text => Ok(Value::Text(json.to_owned())),
         (Type::Unknown, _) => {
@@ -95,8 +99,11 @@ pub(crate) fn of_field(json: &str, column: &Column, kind: &mut Type) -> Result<V
         (Type::Real, Type::Integer) if !is_exact_integer(json) => {
             Err("it is an integer that a double would round, among numbers with fractions".to_owned())
         }
+        // A column can mix both kinds of numbers, and its type does not change. A fraction among integers is not
+        // rounded.
         (Type::Real, Type::Integer) | (Type::Integer, Type::Real) => real(json).map(Value::Real),
-        // The decoders write these floats as strings.
+        // JSON has no number for these floats, so the Avro and Protobuf decoders write them as strings. The string of a
+        // NaN can continue with its bits.
         (Type::Real, Type::Text) if json == "\"Infinity\"" => Ok(Value::Real(f64::INFINITY)),
         (Type::Real, Type::Text) if json == "\"-Infinity\"" => Ok(Value::Real(f64::NEG_INFINITY)),
         (Type::Real, Type::Text) if json.starts_with("\"NaN") => Err("it is NaN, which SQLite lacks".to_owned()),
@@ -113,7 +120,8 @@ pub(crate) fn of_part(part: &Part, raw: Option<&[u8]>, kind: Type, is_key: bool)
         (Part::Raw, None) => return Ok(Value::Null),
         (Part::Raw, Some(bytes)) => bytes,
     };
-    // Among integers, one whose bytes happen to be text is an integer too.
+    // `integer` reads any 2, 4 or 8 bytes as a big-endian integer, and `binary_integer` only those that are not text.
+    // In a column of integers, one whose bytes happen to be text is an integer too.
     let integer = if kind == Type::Integer { content::integer(bytes) } else { content::binary_integer(bytes) };
     // Read as an integer, a float or a double has a large magnitude. So a value beyond this limit is not taken as an
     // integer. A key has no such limit.

@@ -1,4 +1,7 @@
 //! Starts a query on its own thread, and hands its results to the caller.
+//!
+//! A *standing* query runs its statement again at the end of each *step*, a fixed interval, over a window of recent
+//! records. An *alert* is a standing query that reports a row only if the previous step had none with the same `_key`.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -117,12 +120,15 @@ impl Run {
             Task::Standing(_, schedule) | Task::Check(_, schedule) => Some(schedule),
             Task::Once(_) | Task::Describe(_) => None,
         };
-        // An alert reports a row only in the step in which its condition begins. Held rows wait for the end of their
-        // step, so that a step which is repeated after an outage gives no row twice.
+        // `position` is where an earlier run has ended. It has the keys of that run's last step, so a resumed alert
+        // does not report them again.
         let alerts = schedule.filter(|_| options.is_alert).map(|schedule| Alerts::new(schedule.position.as_ref()));
+        // Held rows wait for the end of their step, so that a step which is repeated after an outage gives no row
+        // twice.
         let held_rows = (schedule.is_some() && options.waits_through_outages).then(HeldRows::default);
 
         let (sender, events) = mpsc::channel(BUFFERED_EVENTS);
+        // The session is the state of the query's thread. It sends the events to `events`.
         let session = Arc::new(Session::new(cluster, options, sender));
         let ended = on_own_thread(move || {
             if is_background {
@@ -201,6 +207,7 @@ fn internal_error() -> Error {
 
 /// Runs the task on the query's thread. Its results go to the caller as events.
 fn perform(session: &Arc<Session>, task: Task) -> Result<()> {
+    // This starts the time limit, and resets the counts of what was read.
     session.start_run();
     match task {
         Task::Once(text) => {

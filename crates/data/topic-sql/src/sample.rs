@@ -45,7 +45,8 @@ pub(crate) struct Sample {
     /// The fields in the order of their first appearance.
     fields: Vec<SampledField>,
     positions: BTreeMap<(Layer, String), usize>,
-    /// For the whole key and value, the number of their values of each type, and what their texts are.
+    /// For the whole key and value, the number of their values of each type, and what their texts stand for, such as
+    /// times.
     parts: [BTreeMap<Type, u64>; 2],
     part_texts: [Option<Sort>; 2],
     /// What the first key with a structure is, and whether another key has none.
@@ -105,6 +106,7 @@ impl<T: Copy + PartialEq> Shared<T> {
 impl Sample {
     /// Reads the newest records and the first ones of `selected`, and derives the fields from them and their schemas.
     /// `selected` are the offsets that the query will read, as far as that is known.
+    /// `topic.ranges` are all readable offsets of the topic. `decoder` is `None` without a Schema Registry.
     pub(crate) fn take(
         session: &Session,
         topic: &Topic,
@@ -131,11 +133,14 @@ impl Sample {
         read(session, topic, &ends(selected, RECORDS, is_newest), &mut records)?;
 
         let mut decoding = Decoding::new(session, &topic.name, decoder.cloned());
-        // The masks hide what the caller must not see.
+        // The topic's masking rules hide the fields that the user must not see, so they apply before any value is
+        // sampled.
         decoding.mask(session, &mut records)?;
 
-        // The fields of a record depend on the newest schema of its type, so those come first.
+        // A record is converted to the newest schema with its type name, such as that of an Avro record or a Protobuf
+        // message. So a first pass finds those schemas, and a second one the fields.
         let is_untyped = session.options.has_untyped_json;
+        // `words` are those of the statement, any of which may name a field.
         let schemas = Mutex::new(Schemas::new(is_untyped, session.words.lock().clone()));
         let mut sample = Sample { is_untyped, schemas, ..Sample::default() };
         for record in &records {
@@ -143,7 +148,8 @@ impl Sample {
             sample.note_schema(record, &value, decoding.schema_of(record, &value));
         }
 
-        // The highest id need not be the subject's latest version, so the registry decides between several.
+        // The highest schema id counts as the newest, but the subject's latest version has a lower one if another
+        // subject has registered it first. So if the sample has several ids, `prefer` makes that version the newest.
         let has_several_ids = sample.schemas.lock().has_several_ids();
         if has_several_ids {
             match latest_ids(session, topic)? {
@@ -154,11 +160,14 @@ impl Sample {
                 ))?,
             }
         }
-        // `first_ms` is set only for a standing query.
+        // `first_ms` is above 0 only for a standing query, which runs again after each step of time.
         if session.first_ms.load(Relaxed) > 0 && !sample.is_captured {
             sample.add_earlier_versions(session, topic, decoder)?;
         }
+        // Change capture puts ids for a table's columns into a header, which identify them across renames.
         sample.column_ids = ColumnIds::newest(&records);
+        // This returns the newest schema of each type name, the oldest of them first. It also clears the cached
+        // conversions, which were made before those schemas were known.
         let newest = sample.schemas.lock().end_sample();
 
         let mut last_schema = None;
@@ -168,13 +177,14 @@ impl Sample {
             sample.add_value(record, &parts[1], decoding.schema_of(record, &parts[1]), &mut last_schema);
         }
 
+        // A surprise is a schema change, such as a renamed enum value, that affects a name in the statement.
         let surprises = sample.schemas.lock().surprises();
-        // A surprise is a change of the schema to a name that the statement has. Those of a captured table are not
-        // reported, because Connect's converter numbers the columns of a table by their positions.
+        // Those of a captured topic are not reported, because Connect's converter numbers the columns of a table by
+        // their positions.
         for change in surprises.into_iter().filter(|_| !sample.is_captured) {
             session.warn(format!("the schema of {} {change}", topic.name))?;
         }
-        // Of several schemas with one field, the newest has the last word.
+        // If several schemas declare a field, the newest decides its type.
         let is_newest = true;
         for schema in newest {
             sample.add_declared(&schema, None, is_newest);
@@ -190,6 +200,7 @@ impl Sample {
     /// must still find a renamed Protobuf field when its sample has no old record any more. The registry's errors are
     /// ignored: the query then warns of the field that the records lack.
     fn add_earlier_versions(&self, session: &Session, topic: &Topic, decoder: Option<&Decoder>) -> Result<()> {
+        // These are the names of the Protobuf messages in the sample. Other formats have none.
         let messages = self.schemas.lock().messages();
         let Some((registry, decoder)) = session.cluster.registry.as_ref().zip(decoder) else { return Ok(()) };
         if messages.is_empty() {
@@ -216,9 +227,11 @@ impl Sample {
         Ok(())
     }
 
+    /// `written` is the registered schema with which the value was written, if any.
     /// The first pass over a record: it notes the value's schema, and whether the topic is captured.
     fn note_schema(&mut self, record: &ConsumerRecord, value: &Part, written: Option<&Written>) {
         let Ok(Some(text)) = row::object_text(value, record.value.as_deref()) else { return };
+        // Whether the topic is captured is not known yet, so each value is searched for a change event.
         let may_be_captured = true;
         let opened = Opened::new(text, written, &self.schemas, may_be_captured);
         self.note_captured(opened.is_of_captured_table());
@@ -293,7 +306,8 @@ impl Sample {
             self.add_declared(schema, written, is_newest);
         }
 
-        // Text that turns out to be invalid must add no fields, so a first pass only validates it.
+        // Text that turns out to be invalid must add no fields, so a first pass only validates it. With `needs_outer`,
+        // the outer fields of a change event are visited too.
         let needs_outer = true;
         if opened.for_each_field(needs_outer, |_| {}).is_err() {
             return;
@@ -387,7 +401,7 @@ impl Sample {
     fn add_subject(&mut self, session: &Session, topic: &Topic, decoder: Option<&Decoder>) -> Result<()> {
         let ids = latest_ids(session, topic)?.unwrap_or_default();
         let Some((id, decoder)) = ids.first().copied().zip(decoder) else { return Ok(()) };
-        // `None` selects no particular message of a Protobuf schema.
+        // `None` selects the first message of a Protobuf schema.
         let latest = async { Some(Written { id, codec: Codec::new(&decoder.fetch(id).await.ok()?, None).ok()? }) };
         if let Some(written) = session.wait(async { Ok(latest.await) })? {
             let schema = self.schemas.lock().of_registered(&written);

@@ -34,11 +34,12 @@ pub(crate) fn heap_bytes(limits: &Limits) -> u64 {
     limits.memory_bytes.saturating_mul(2).max(MIN_HEAP_BYTES)
 }
 
-/// Call it on the query's own thread, which gets the heap limit.
+/// Opens the database with its limits. Call it on the query's own thread, which gets the heap limit.
 pub(crate) fn open(limits: &Limits) -> rusqlite::Result<Connection> {
     let has_own_limit = heap::limit_thread(heap_bytes(limits));
     let mut connection = Connection::open_in_memory()?;
-    // The process has used SQLite before, so only a limit for all its connections together is possible.
+    // A limit for each thread needs a wrapper around SQLite's allocator. That cannot be installed once the process has
+    // used SQLite, which leaves only SQLite's own limit for all connections together.
     if !has_own_limit {
         connection.pragma_update_and_check(None, "hard_heap_limit", SHARED_HEAP_BYTES as i64, |_| Ok(()))?;
     }
@@ -48,8 +49,10 @@ pub(crate) fn open(limits: &Limits) -> rusqlite::Result<Connection> {
 
     // Otherwise a misspelt name in double quotes would be a string.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
-    // Otherwise SQLite could plan a standing query again for each window's bounds.
+    // A standing query runs its statement again for each time window, with other bound values. Without the query
+    // planner stability guarantee, SQLite could plan it again each time.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
+    // This disables the SQL features that can corrupt a database.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
 
     let limits = [

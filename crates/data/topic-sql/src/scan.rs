@@ -3,6 +3,9 @@
 //! An `@latest` table has only the latest value of each key. A *captured* table has Debezium's change events. A value
 //! has two *layers* of fields: the outer one has its own members, and the inner one has the columns of a change event's
 //! row. Arrays of two *parts* have the key at 0 and the value at 1.
+//!
+//! A table's columns come from its schemas and from a *sample* of its records. The *plan* has the columns that the
+//! statement uses, and the *bounds* are the partitions, offsets and timestamps that its conditions allow.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +26,7 @@ use crate::{Error, ErrorKind, Event, Type, Value, latest, reads, row};
 
 /// The keys of an `@latest` table that a scan takes at a time.
 const PAGE_KEYS: usize = 256;
-/// The fields outside the sample that get a warning, and how much of their names it has.
+/// The maximum number of fields outside the sample that get a warning, and the length to which it cuts a name.
 const MAX_UNKNOWN_FIELDS: usize = 5;
 const MAX_NAME_CHARACTERS: usize = 60;
 
@@ -48,7 +51,7 @@ pub(crate) struct Scan<'a> {
     slots: Vec<Option<usize>>,
     /// Whether the key and the value are decoded.
     decodes: [bool; 2],
-    /// Whether the value is opened, and whether the plan uses a field of the outer layer.
+    /// Whether the value's fields are read, and whether the plan uses a field of the outer layer.
     opens_value: bool,
     uses_outer_fields: bool,
     /// Whether it is an `@latest` table whose values say that their rows are deleted.
@@ -61,16 +64,18 @@ pub(crate) struct Scan<'a> {
     may_be_star: bool,
     /// Whether the statement may list the items of a field, and the scan has not warned that this rounds one.
     may_round_items: bool,
+    /// The records in the window of a standing query. For any other query it has all records.
     selection: Selection,
     /// The timestamps that both the options and the bounds allow.
     times_ms: std::ops::Range<i64>,
     /// Whether it has no bounds of its own, and has found no record in `times_ms` yet.
     is_empty: bool,
-    /// What the last record has shown.
+    /// The warnings about the current record that have not been sent yet.
     warnings: Vec<String>,
     /// The columns that it has reported as masked.
     masked: BTreeSet<usize>,
-    /// The new records whose fields it has read, and for each used column whether any record has had its field.
+    /// The new records whose fields it has read, and for each used column whether any record has had its field. A
+    /// record is new unless an earlier run of a standing query has reported it.
     new_records: u64,
     is_found: Vec<bool>,
 }
@@ -178,6 +183,7 @@ impl<'a> Scan<'a> {
                 Part::Undecodable(reason) if options.filter.reads()[part] => Some((KEY + part, reason.clone())),
                 _ => None,
             });
+            // The filter gets the decoded JSON of a part, or else its raw bytes.
             let texts = [parts[0].or(record.key.as_deref()), parts[1].or(record.value.as_deref())];
             let row = match undecodable {
                 Some(fault) => Err(fault),
@@ -312,8 +318,9 @@ impl<'a> Scan<'a> {
         renames.iter().filter(applies).cloned().collect()
     }
 
-    /// Writes the used fields of the value into `values`. `opened` is the value without its envelopes. An error has the
-    /// first column that cannot be read, or `VALUE` if the value is no valid object.
+    /// Writes the used fields of the value into `values`. `opened` is the value without its envelopes, which are the
+    /// wrapper with Connect's schema and the change event around a row. An error has the first column that cannot be
+    /// read, or `VALUE` if the value is no valid object.
     fn read_fields(
         &mut self,
         opened: &Opened<'_>,
@@ -329,6 +336,8 @@ impl<'a> Scan<'a> {
         // `column` is `None` for a field that the sample lacked.
         let mut read_field = |field: &Field<'_>, column: Option<usize>| {
             let Some(column) = column else {
+                // `is_shown` is false for the fields that `*` leaves out anyway: a change event's own members, and the
+                // former names of renamed columns.
                 if self.may_be_star && field.place.is_shown {
                     self.warn_of_unknown_field(opened, field.place.name);
                 }
@@ -338,6 +347,7 @@ impl<'a> Scan<'a> {
             let Some(slot) = self.slots[column] else { return };
             self.is_found[slot] = true;
             let kind = &mut self.kinds[column];
+            // A field with `is_default` is not in the record. Its value is the newest schema's default.
             let is_written = field.place.layer == Layer::Inner && !field.is_default;
             present_columns += usize::from(is_written && self.complete_columns.contains(&column));
 
@@ -345,10 +355,13 @@ impl<'a> Scan<'a> {
             // changed.
             let is_checked = !table.columns[column].is_forced_to_text && !table.session.options.has_untyped_json;
             let presence = if is_checked { opened.check_presence(field) } else { Ok(()) };
+            // `typed` is the field's JSON in the form of its schema's type. `of_field` converts that to the column's
+            // type, and sets `kind` if it is still unknown.
             let json = presence.and_then(|()| field.typed());
             match json.and_then(|json| row::of_field(&json, &table.columns[column], kind)) {
                 Ok(value) => {
-                    // From here on the scan's integers are converted too, so it warns once.
+                    // `divides` is true if the statement may have a division. With `Type::Real`, the scan converts the
+                    // column's later integers to doubles, and does not warn again.
                     if *kind == Type::Integer && matches!(value, Value::Real(_)) && table.session.divides.load(Relaxed)
                     {
                         *kind = Type::Real;
@@ -371,6 +384,8 @@ impl<'a> Scan<'a> {
             }
         };
 
+        // A field fills the column of its own name. It also fills a column that has been renamed, if the event has that
+        // column under this name. Without `uses_outer_fields`, a change event's own members are skipped.
         let read = opened.for_each_field(uses_outer_fields, |field| {
             let Place { layer, name, .. } = field.place;
             read_field(&field, table.position(layer, name));

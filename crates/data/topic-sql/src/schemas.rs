@@ -14,12 +14,12 @@ use vltava_client::ConsumerRecord;
 
 use crate::conversion::{self, ByteText, Conversion};
 
-/// The schemas that one table remembers.
+/// The maximum number of schemas in each of the lists of `Schemas`.
 const MAX_CACHED: usize = 64;
 /// The text of a longer schema in an envelope is not kept.
 const MAX_CACHED_BYTES: usize = 256 << 10;
 
-/// The renamed values of one schema that get a warning.
+/// The maximum number of renamed enum values in one schema that get a warning.
 const MAX_CHANGES: usize = 10;
 
 /// Stands for the name of a top-level Avro union, which has none. No record can have this name.
@@ -37,6 +37,7 @@ pub(crate) struct Schema {
     pub(crate) shape: Shape,
     /// Whether it is from Connect's envelope.
     pub(crate) has_envelope: bool,
+    /// How its format writes bytes in JSON: in Base64, or as Avro does with a character for each byte.
     pub(crate) bytes: ByteText,
     /// From its values to those that a query sees.
     pub(crate) conversion: Conversion,
@@ -48,8 +49,8 @@ pub(crate) struct Schema {
 
 /// The format is `None` for Connect's envelope.
 type TypeName = (Option<SchemaType>, String);
-/// A schema id, and a record's timestamp and offset. During a deployment, old and new producers alternate, but the
-/// registry's ids ascend.
+/// Orders the versions of a type: by schema id, then by a record's timestamp and offset. The id comes first, because
+/// during a deployment the records of old and new producers alternate.
 type Age = (i32, i64, i64);
 
 enum Key {
@@ -69,9 +70,10 @@ pub(crate) struct Schemas {
     max_id: i32,
     /// The last added is first. `None` stands for JSON that only looks like an envelope.
     cache: VecDeque<(Key, Option<Arc<Schema>>)>,
-    /// See [`crate::Options::has_untyped_json`].
+    /// Values stay in their envelopes, and are not converted to their schemas' types. The query connector sets this
+    /// unless `typed.json` is on, so that an existing connector keeps the columns and types in its topic.
     is_untyped: bool,
-    /// See [`crate::session::Session::words`].
+    /// The words of the SQL statement in lower case. Any of them may name a field.
     words: BTreeSet<String>,
     /// What the schemas that are newer than the sample have renamed, until it is reported.
     pub(crate) changes: BTreeSet<String>,
@@ -108,14 +110,15 @@ impl Schemas {
             _ => (SchemaType::Json, registered.record_name().filter(|_| is_from_connect)),
         };
 
-        // It was registered after all schemas of the sample, as a standing query can see.
+        // A query that keeps running can meet a schema that was registered after all those of the sample.
         let is_newer = matches!(written.id, SchemaId::Id(id) if self.max_id > 0 && id > self.max_id);
         let schema = self.resolve(shape, Some(format), name, aliases, is_newer);
         self.remember(Key::Registered(written.id, message.to_owned()), Some(schema.clone()));
         schema
     }
 
-    /// The schema in one of Connect's envelopes, and all text from the payload on. `None` for other JSON.
+    /// The schema in one of Connect's envelopes, and all text from the payload on, including the envelope's closing
+    /// brace. `None` for other JSON, for a schema that does not parse, and with `is_untyped`.
     pub(crate) fn of_envelope<'a>(&mut self, text: &'a str) -> Option<(Arc<Schema>, &'a str)> {
         if self.is_untyped {
             return None;
@@ -130,10 +133,11 @@ impl Schemas {
             return Some((schema.clone()?, rest));
         }
 
-        // The schema must be an object or `null`.
+        // `split_envelope` requires `schema` and `payload` as the first two members, and returns the schema's text.
+        // That must be an object or `null`.
         let (json, rest) = split_envelope(text).filter(|(json, _)| json.starts_with(['{', 'n']))?;
-        let is_newer = false;
         // An envelope has no registered format, no aliases, and no id that could show its age.
+        let is_newer = false;
         let schema = match formats::data::json::parse_schema(&json.to_owned().into()) {
             Ok(Some(schema)) => {
                 let name = schema.name.as_deref().map(str::to_owned);
@@ -143,6 +147,7 @@ impl Schemas {
             Ok(None) => Some(self.resolve(Shape::default(), None, None, Vec::new(), is_newer)),
             Err(_) => None,
         };
+        // A schema that does not parse is cached too, so that the next record does not parse it again.
         let start = &text[..text.len() - rest.len()];
         if start.len() <= MAX_CACHED_BYTES {
             self.remember(Key::Envelope(start.to_owned()), schema.clone());
@@ -171,11 +176,13 @@ impl Schemas {
         let newest = of_type.max_by_key(|(age, _)| **age).map_or(&shape, |(_, newest)| newest);
         let mut conversion = Conversion::between(&shape, newest, bytes);
 
-        // `words` has all words of the statement. Fields that the conversion repeats under another path are kept only
-        // if the statement may use them.
+        // The conversion may repeat a value, as under a field's former name. A repeat is kept only if the statement
+        // may use that name.
         let is_used = |name: &str| self.words.contains(&name.to_ascii_lowercase());
         conversion.retain_repeated_members(&is_used);
         if is_newer {
+            // A field that the newer schema has removed becomes null, and a renamed enum value keeps its new name
+            // unless the statement has only the old one.
             let changes = conversion.follow_newer_schema(&is_used);
             self.changes.extend(changes.into_iter().filter(|_| !self.is_untyped).take(MAX_CHANGES));
         }
@@ -211,7 +218,7 @@ impl Schemas {
         }
     }
 
-    /// What the schemas have done to names that the statement has, and that it may not expect.
+    /// Describes the schema changes, such as a renamed enum value, that affect a name in the statement.
     pub(crate) fn surprises(&self) -> Vec<String> {
         let mut found = BTreeSet::new();
         for schema in self.cache.iter().filter_map(|(_, schema)| schema.as_ref()) {
@@ -230,7 +237,7 @@ impl Schemas {
         self.newest.iter().filter_map(message).collect()
     }
 
-    /// Adds a version that no sampled record need have, for the former names of its fields.
+    /// Adds a version from the registry, even if no sampled record has it, to learn the former names of its fields.
     pub(crate) fn add_version(&mut self, id: i32, codec: Codec) {
         if self.versions.len() < MAX_CACHED {
             let schema = self.of_registered(&Written { id: SchemaId::Id(id), codec });
@@ -284,7 +291,8 @@ impl Schema {
         matches!(self.type_name, Some((Some(SchemaType::Avro | SchemaType::Protobuf), _)))
     }
 
-    /// A copy to resolve other schemas against. Its fields also have the aliases from `versions`, the oldest first.
+    /// A copy to resolve other schemas against. Its fields also have their names in `versions` as aliases. `versions`
+    /// starts with the oldest.
     fn with_aliases_of(&self, versions: &[(Age, Arc<Schema>)]) -> Schema {
         let mut shape = self.shape.clone();
         for (_, older) in versions.iter().rev() {

@@ -29,6 +29,7 @@ pub(crate) struct Named {
     /// Its expression, for messages.
     pub(crate) written: String,
     pub(crate) term: Term,
+    /// Whether `*` leaves it out. Such a column of a topic is a *hidden field*, which a statement can still name.
     is_hidden: bool,
 }
 
@@ -61,6 +62,7 @@ fn of_function(name: &str) -> Columns {
         return None;
     }
     let named = |name: &str| match name {
+        // `Term::nested` is a value from inside a JSON field. `None` means that its path is unknown.
         "value" | "atom" => Named::new(name, Term::nested(None)),
         "type" | "fullkey" | "path" => Named::new(name, Term::of_class(Class::Text)),
         _ => Named { is_hidden: is_among(name, "json root"), ..Named::new(name, Term::default()) },
@@ -114,6 +116,8 @@ impl<'a> Scope<'a> {
     /// Whether its tables have such a column, apart from hidden fields, which the user may not know of.
     pub(crate) fn has_own_column(&self, name: &str) -> bool {
         let mut columns = self.sources.iter().filter_map(|source| source.column(name));
+        // The columns that every table has, such as `_offset`, start with `_`. They count although `*` hides most of
+        // them.
         columns.any(|column| !column.is_hidden || name.starts_with('_'))
     }
 
@@ -141,6 +145,7 @@ impl<'a> Scope<'a> {
     /// Where to search for the record from which an expression has a value. SQLite later rejects the places that lack
     /// the expression's columns.
     pub(crate) fn places(&self, expression: &Expr<'_>, term: &Term) -> Vec<Place> {
+        // A constant comes from no record, and a term from a subquery, an alias or an aggregate has its places already.
         if term.is_constant || !term.places.is_empty() {
             return term.places.clone();
         }
@@ -252,6 +257,8 @@ impl Walk<'_> {
         // These are the terms that name a column of the result. `simple_select` has handled the others.
         for sorted in order {
             if let Some(column) = columns.as_deref().and_then(|columns| referenced(columns, &sorted.expr)) {
+                // This gives times as text their collation, and warns of an order that may mislead, or has it checked
+                // during the run.
                 self.use_for_order(&sorted.expr, &column.term, column.written.clone());
             }
         }
@@ -291,8 +298,8 @@ impl Walk<'_> {
         }
     }
 
-    /// Walks one SELECT or VALUES, which may be a part of a compound such as a UNION. Returns its columns, if they are
-    /// known.
+    /// Walks one SELECT or VALUES, which is a part of a compound such as a UNION if `is_compound` is set. Returns its
+    /// columns, if they are known. `order` has the terms of ORDER BY, and `outer` the names of the enclosing query.
     fn simple_select(
         &mut self,
         select: &OneSelect<'_>,
@@ -306,6 +313,7 @@ impl Walk<'_> {
                 (*columns, from, *where_clause, *group_by, *having, *window_clause)
             }
             OneSelect::Values(rows) => {
+                // Each column's term covers the values of all rows.
                 let rows = rows.iter().map(|row| Some(self.values_row(row, &scope)));
                 return rows.reduce(united).flatten();
             }
@@ -316,19 +324,24 @@ impl Walk<'_> {
 
         let (columns, aliases) = self.result_columns(results, &scope);
 
-        // These checks find columns that are neither grouped nor aggregated, and aliases that SQLite would take for a
-        // column. They need the scope without the aliases.
+        // `objection` warns of columns that are neither grouped nor aggregated. These checks need the scope without the
+        // aliases. The ORDER BY of a compound sorts the whole result, so it does not count for this part.
         let named_windows = windows.unwrap_or_default().iter().map(|definition| &definition.window);
         let own_order = order.iter().map(|sorted| &sorted.expr).filter(|_| !is_compound);
         let uses = having.into_iter().chain(own_order);
         self.found.warnings.extend(grouping::objection(results, group_by, named_windows, uses, &scope));
+        // `hidden_alias` rejects a use of an alias that SQLite would take for a column of the same name. In ORDER BY,
+        // SQLite does that only within an expression, so plain names are left out.
         let computed_order = order.iter().map(|sorted| &sorted.expr).filter(|term| tree::column_name(term).is_none());
         let uses = having.into_iter().chain(computed_order);
         self.found.errors.extend(grouping::hidden_alias(results, group_by, uses, &scope));
+        // This rejects a HAVING that uses a column which is neither grouped nor aggregated.
         let ungrouped = having.and_then(|having| grouping::ungrouped_condition(results, group_by, having, &scope));
         self.found.errors.extend(ungrouped);
         scope.aliases = aliases;
 
+        // The remaining clauses can use the aliases. `term` visits an expression and adds the guards that it needs.
+        // `condition`, `window` and `sorted` do the same, and also check its use as a truth value or for sorting.
         if let Some(from) = from {
             self.visit_joins(from, &scope);
         }
@@ -346,6 +359,7 @@ impl Walk<'_> {
         for definition in windows.unwrap_or_default() {
             self.window(&definition.window, &scope);
         }
+        // The caller, `select`, checks the order by a term that names a column of the result.
         for sorted in order {
             if is_compound {
                 // The term must stay equal to a column of the result, so it gets the same guards and no collation.
@@ -402,6 +416,7 @@ impl Walk<'_> {
     /// the statement uses that name.
     /// Returns the name, or an empty one if nothing refers to the column.
     fn keep_name(&mut self, expression: &Expr<'_>) -> String {
+        // `quoted_names` has the statement's quoted names, such as `"count(*)"`, under their normalized text.
         let quoted = self.quoted_names.get(&tree::canonical_of(expression)).copied();
         // At depth 1 it is a column of the final result, to which no enclosing query can refer.
         let Some(quoted) = quoted.filter(|_| self.depth > 1) else { return String::new() };
@@ -437,6 +452,7 @@ impl Walk<'_> {
                             let warning = "NATURAL JOIN also compares _timestamp and _key; name the columns with USING";
                             self.found.warnings.push(warning.to_owned());
                         }
+                        // This warns if the two columns have types that SQLite compares as text, such as UUIDs.
                         self.use_as_shared(&name, &left.term, &right.term);
                         source.shared.push(name);
                     }
@@ -493,6 +509,8 @@ impl Walk<'_> {
                     for (position, argument) in arguments.iter().enumerate() {
                         let argument = self.visit(argument, scope);
                         if position == 0 && signatures::takes_json(&tokens::name(name.name.0)) {
+                            // This guards the JSON argument, because SQLite's own error names no record and cannot be
+                            // skipped.
                             self.use_as_json(&argument, scope);
                         }
                     }

@@ -45,6 +45,7 @@ pub(crate) struct Session {
     /// The records that this run has read, and the offsets that its scans cover.
     pub(crate) records: AtomicU64,
     pub(crate) offsets: AtomicU64,
+    /// What the query has found at the paths of `->>` and `->`, and in the columns that it sorts by.
     pub(crate) paths: Mutex<Paths>,
     memory_bytes: AtomicU64,
     run: Mutex<RunState>,
@@ -115,7 +116,7 @@ impl Session {
         })
     }
 
-    /// Blocks while the caller is behind.
+    /// Blocks while the caller is behind. Fails if the caller has dropped the query.
     pub(crate) fn send(&self, event: Result<Event>) -> Result<()> {
         let send = || self.events.blocking_send(event).map_err(|_| Error::cancelled());
         if self.events.capacity() > 0 { send() } else { self.wait_for_caller(send) }
@@ -189,7 +190,8 @@ impl Session {
         ended.map_or(Ok(()), |_| self.resolve(THROTTLED.to_owned()))
     }
 
-    /// Enforces the limits and reports progress. All long work calls it often.
+    /// Fails if the caller has dropped the query, or if this run has exceeded its limit on time or on temporary files.
+    /// It also reports progress. Scans and other long work call it often.
     pub(crate) fn check(&self) -> Result<()> {
         if self.events.is_closed() {
             return Err(Error::cancelled());
@@ -201,6 +203,7 @@ impl Session {
             let seconds = limits.time.unwrap_or_default().as_secs_f64();
             return Err(Error::new(ErrorKind::Time, format!("the query has run for its limit of {seconds} s")));
         }
+        // The rest happens once in a `TICK`, because `written_bytes` reads a file.
         if now < run.next_tick {
             return Ok(());
         }

@@ -18,7 +18,7 @@ const BUILT_IN_AGGREGATES: &str = "count sum total avg min max group_concat stri
 /// They compute a double from numbers.
 const MATHEMATICS: &str = "acos asin atan atan2 avg cbrt cos degrees exp ln log log10 log2 median percentile_cont pow \
     power quantile_cont radians sin sqrt stddev stddev_pop stddev_samp tan total var_pop var_samp variance";
-/// They take numbers, and their result has no noise of its own.
+/// They take numbers, and their result for integers has no rounding error.
 const EXACT_MATHEMATICS: &str = "abs ceil ceiling floor mod round sign sum trunc";
 const INTEGER_RESULTS: &str = "count dense_rank instr json_array_length length ntile octet_length rank row_number";
 const TEXT_RESULTS: &str = "concat concat_ws format group_concat hex json_type lower printf strftime \
@@ -131,40 +131,49 @@ fn starts_with_two_digits(name: &str, arguments: &[Term]) -> bool {
     }
 }
 
-/// The result of a function that passes no argument on.
+/// The result of a function, unless it returns one of its arguments (see `passed_arguments`).
+///
+/// `class` is the SQLite type that each value certainly has, and `sort` the kind of the values. `lacks_zone` says that
+/// a time in the text has no known zone, and `is_ordered_by_time` that the texts are compared by the times or durations
+/// that they stand for. `Class::Number` is an integer or a real, and `Term::default()` says that nothing is known.
 pub(crate) fn result(name: &str, arguments: &[Term]) -> Term {
     let time = |form: &str| Term { sort: Some(Sort::Time(Some(form.to_owned()))), ..Term::of_class(Class::Text) };
     let first_class = arguments.first().map(|first| first.class).filter(|class| class.is_number());
     match (name, arguments.len()) {
         ("ago", _) => Term::of_time(Unit::Milliseconds),
+        // `is_asked_as_number` marks a time that the statement has converted to a number on purpose.
         ("epoch_ms", _) => Term { is_asked_as_number: true, ..Term::of_time(Unit::Milliseconds) },
         ("unixepoch", _) => Term::of_time(Unit::Seconds),
         ("date", _) => Term { lacks_zone: true, ..time("0000-00-00") },
         ("datetime", _) => Term { lacks_zone: true, ..time("0000-00-00 00:00:00") },
         ("iso_time", 1) => time("0000-00-00T00:00:00.000Z"),
         ("time_bucket", 2) => time("0000-00-00T00:00:00Z"),
-        // No literal has this form, because the offset changes with the season.
+        // With a zone as their last argument, these give an offset. No literal has this form, because the offset
+        // changes with the season.
         ("iso_time" | "time_bucket", _) | ("date_trunc", 3) => {
             Term { is_ordered_by_time: true, ..time("0000-00-00T00:00:00±00:00") }
         }
         ("unhex" | "from_base64", _) => Term { is_binary: true, ..Term::default() },
+        // A duration is a number of milliseconds.
         ("duration", _) => Term::of_class(Class::Number),
         // `is_computed` marks a result of arithmetic with doubles, whose last digits are noise.
         ("abs" | "mod", _) => Term {
             is_computed: name == "mod" || arguments.iter().any(|argument| argument.is_computed),
             ..Term::of_class(Class::Number)
         },
+        // A sum of integers is an integer, and one of reals is a real.
         ("sum", _) => Term::of_class(first_class.unwrap_or(Class::Number)),
         _ if is_among(name, MATHEMATICS) || name == "julianday" => {
             Term { is_computed: true, ..Term::of_class(Class::Number) }
         }
         _ if is_among(name, EXACT_MATHEMATICS) => Term::of_class(Class::Number),
         _ if is_among(name, INTEGER_RESULTS) => Term::of_class(Class::Integer),
-        // What is cut out of a log's line can be a duration or a time.
+        // These can extract a duration or a time from a longer text, such as a line of a log.
         _ if is_among(name, "ltrim replace rtrim substr substring trim") => {
             Term { lacks_zone: true, is_ordered_by_time: true, ..Term::of_class(Class::Text) }
         }
         _ if is_among(name, TEXT_RESULTS) => {
+            // `Quirk::Padded` marks a text such as `07`, which does not equal `7` when it is compared as text.
             let quirk = starts_with_two_digits(name, arguments).then(|| Arc::new(Quirk::Padded));
             Term { lacks_zone: true, quirk, ..Term::of_class(Class::Text) }
         }

@@ -18,7 +18,7 @@ pub(crate) struct Skipped {
     current: Offsets,
     /// The same for the last run that has skipped anything. A run that needs no row of the table does not scan it.
     previous: Offsets,
-    /// The records that this run is the first to skip, and the fault of the first.
+    /// The number of records that this run is the first to skip, and the fault of the first of them.
     unreported: Option<(u64, String)>,
 }
 
@@ -33,7 +33,8 @@ impl Skipped {
         }
     }
 
-    /// Notes an unreadable record, and counts it unless this run or the previous one has. `fault` describes it.
+    /// Notes an unreadable record, and counts it unless this run of the statement or the previous one has skipped it
+    /// already. `fault` describes why it is unreadable, and is called only for the first record of a report.
     pub(crate) fn add(&mut self, partition: i32, offset: Offset, fault: impl FnOnce() -> String) {
         let block = (partition, offset.div_euclid(BLOCK_OFFSETS));
         let bit = 1 << offset.rem_euclid(BLOCK_OFFSETS);

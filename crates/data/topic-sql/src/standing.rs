@@ -104,6 +104,7 @@ fn run_steps(standing: &mut Standing<'_>, text: &str) -> Result<Infallible> {
     let session = standing.session;
     let schedule = standing.schedule;
     let uses_time = windows::uses_time(text);
+    // The function `ago` warns if it reaches back further than `max_age_ms`.
     if windows::has_name(&tokens::of(text), "_timestamp") {
         session.max_age_ms.store(schedule.window_ms, Relaxed);
     }
@@ -120,6 +121,7 @@ fn run_steps(standing: &mut Standing<'_>, text: &str) -> Result<Infallible> {
                 break;
             }
 
+            // This resets the time limit and the counts for one execution of the statement.
             session.start_run();
             standing.scan_past(end_ms)?;
             // An `@latest` table is brought to its state at the end of the step.
@@ -134,6 +136,7 @@ fn run_steps(standing: &mut Standing<'_>, text: &str) -> Result<Infallible> {
             }
 
             let is_empty = standing.select(&engine.tables, &window_ms);
+            // `ago` counts back from `now_ms`.
             session.now_ms.store(end_ms, Relaxed);
             session.send(Ok(Event::StepStart(end_ms)))?;
             let rows = statement.run(window_ms.clone())?;
@@ -143,6 +146,8 @@ fn run_steps(standing: &mut Standing<'_>, text: &str) -> Result<Infallible> {
                 end_ms
             };
             standing.report(&engine.tables, Some(window_ms))?;
+            // The step has run, so the warning of an outage ends. That of a quota ends once no fetch has been throttled
+            // for a while.
             standing.outage.take().map_or(Ok(()), |warning| session.resolve(warning))?;
             session.resolve_past_throttle()?;
         }
@@ -258,6 +263,7 @@ impl<'a> Standing<'a> {
     fn try_to_bind(&self, text: &str) -> Result<(Engine, Option<String>)> {
         let session = self.session;
         session.start_run();
+        // Records before `first_ms` do not decide the types of the columns.
         session.first_ms.store(self.window_start_ms(), Relaxed);
         let mut engine = Engine::new(session, text.to_owned())?;
         engine.is_standing = true;
@@ -338,17 +344,19 @@ impl<'a> Standing<'a> {
         self.end_ms + self.schedule.every_ms - self.schedule.window_ms
     }
 
-    /// Finds the first offsets of the tables that are not followed yet.
-    /// They come from the stored position, or else from the start of the first window.
+    /// Adds each new table to `self.topics`, with the first offsets of its partitions. They come from the stored
+    /// position, or else from the start of the first window. A partition's `Steps` assign its offsets to steps.
     fn follow(&mut self, tables: &[Arc<Table>]) -> Result<()> {
         for table in tables.iter().filter(|table| !table.is_latest()) {
             if let Some(followed) = self.topics.get_mut(&table.name) {
-                // The next step looks the topic up again, so that it is not older than the table.
+                // This binding may have seen newer offsets than `followed.topic` has, so the next step must look them
+                // up again.
                 followed.seen_at_ms = i64::MIN;
                 continue;
             }
             let topic = table.topic.clone();
-            // `history` reaches from the first record of the first window to the end of each partition.
+            // `topic.ranges` has each partition's offsets, and `skip_before` moves their starts to a time. So `history`
+            // reaches from the first record of the first window to the end of each partition.
             let mut history = topic.ranges.clone();
             topic.skip_before(self.session, &mut history, self.window_start_ms())?;
 
@@ -365,14 +373,16 @@ impl<'a> Standing<'a> {
                 split_step = Some((self.end_ms, ranges));
             }
 
+            // A new query that starts at the earliest record has asked for no deleted ones, so it gets no warning of
+            // them.
             let reads_all = self.schedule.position.is_none() && self.schedule.from_ms == Some(0);
             if stored.is_none() && !reads_all {
                 self.warn_of_deleted_history(&topic, &history)?;
             }
             let has_grown = self.schedule.window_ms > self.resumed.window_ms;
             let steps = |(partition, history): (i32, Range<Offset>)| {
-                // The cases are a table without a stored position, a stored partition with a longer or an unchanged
-                // window, and a partition or topic that is newer than the position.
+                // The cases are a table without a stored position, a stored partition whose window has grown and so
+                // starts earlier, any other stored partition, and a partition or topic that is newer than the position.
                 let mut steps = match stored.map(|stored| stored.partitions.get(&partition).filter(|_| !is_recreated)) {
                     None => Steps::new(history),
                     Some(Some(window)) if has_grown => {
@@ -384,8 +394,8 @@ impl<'a> Standing<'a> {
                 };
                 steps.reads_all = reads_all;
                 if stored.is_none() {
-                    // The records behind an open transaction also existed before the query, so they are no late
-                    // arrivals.
+                    // `held_back` has the high watermark of each partition with an open transaction. The records
+                    // before it also existed before the query, so they cause no warning of a late arrival.
                     steps.held_back_end = topic.held_back.get(&partition).copied().unwrap_or(0);
                 }
                 (partition, steps)
@@ -570,6 +580,7 @@ fn from_the_start(range: &Range<Offset>) -> Steps {
     Steps::new(range.start..range.start)
 }
 
+/// Unlike `Session::warn`, it reports the same text each time.
 fn warn_of_recreation(session: &Session, topic: &Topic) -> Result<()> {
     let text = format!("{} was deleted and created again; the query reads the new topic from its start", topic.name);
     session.send(Ok(Event::Warning(text)))

@@ -13,6 +13,9 @@
 //! ```
 //!
 //! A record such as the 18, which comes behind one of a later step, is a *straggler*.
+//!
+//! The *open* step is the first that has not run. The *position* is what a query stores to resume after a restart: the
+//! end of its last step, and a `Window` for each partition.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -39,7 +42,9 @@ pub(crate) fn step_end_ms(time_ms: i64, every_ms: i64) -> i64 {
 /// The times against which a record's timestamp is judged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Times {
+    /// The length of a step.
     pub(crate) every_ms: i64,
+    /// How long after its end a step runs.
     pub(crate) delay_ms: i64,
     /// The end of the first step that has not run.
     pub(crate) open_end_ms: i64,
@@ -129,15 +134,16 @@ pub(crate) struct Steps {
     pub(crate) scanned: Offset,
     /// The greatest timestamp that was added, without those from the future.
     max_timestamp_ms: i64,
-    /// The records up to its end were new before the query was restarted.
+    /// The window from the stored position. The records before the end of its offsets were reported before the restart.
     resumed: Window,
-    /// So were the stragglers within its horizons that have a timestamp before this.
+    /// The stragglers within the horizons of `resumed` that have a timestamp before this were also reported. It is
+    /// `i64::MIN` without such horizons.
     resumed_ms: i64,
     /// The records before this offset existed before the query. Only their timestamps decide their steps.
     history_end: Offset,
-    /// So did those before this offset, which an open transaction hid at that time.
+    /// The records before this offset also existed before the query, but an open transaction hid them at that time.
     pub(crate) held_back_end: Offset,
-    /// Whether one of those is in a later step than its timestamp.
+    /// Whether a record that existed before the query is in a later step than that of its timestamp.
     pub(crate) has_late_history: bool,
     /// Whether a newer record has arrived after its own step had run.
     pub(crate) has_late_arrival: bool,
@@ -221,6 +227,7 @@ impl Steps {
         // A record from the future goes with the one before it. Otherwise one wrong clock would keep it, and the offsets
         // from it on, in the position for years.
         let is_future = timestamp_ms > times.now_ms + MAX_CLOCK_SKEW_MS;
+        // `own_end_ms` is the step of the record's timestamp. `i64::MIN` leaves the choice to the lower bounds below.
         let own_end_ms = if is_future { i64::MIN } else { step_end_ms(timestamp_ms, times.every_ms) };
         // The record was reported before the restart, so it must not become new again.
         if offset < self.resumed.offsets.end {
@@ -228,8 +235,8 @@ impl Steps {
             return;
         }
 
-        // A record that existed before the query may belong to a step before the first one. Any other joins the open
-        // step at the earliest.
+        // A record that existed before the query may belong to a step before the first one, unless the query must read
+        // all records. Any other joins the open step at the earliest.
         let is_history = offset < self.history_end.max(self.held_back_end);
         let first_open_ms = if is_history && !self.reads_all { i64::MIN } else { times.open_end_ms };
         // After several changes of the steps' length, even the open step can end before the stored position.
@@ -250,7 +257,8 @@ impl Steps {
         let is_late = timestamp_ms >= 0 && end_ms > own_end_ms;
         self.has_late_history |= is_late && is_history;
         self.has_late_arrival |= is_late && !is_history;
-        // The record is a straggler. Its horizon also holds for the later steps, so it replaces theirs.
+        // The record is a straggler if a later step has started. Its horizon also holds for the later steps, so it
+        // replaces theirs.
         if self.starts.back().is_some_and(|(last_end_ms, _)| end_ms < *last_end_ms) {
             self.horizons.truncate(self.horizons.partition_point(|(step_end_ms, _)| *step_end_ms < end_ms));
             self.horizons.push_back((end_ms, offset + 1));

@@ -43,11 +43,13 @@ pub(crate) struct Table {
     /// Whether the sample had a value, and why one could not be decoded.
     pub(crate) has_values: bool,
     pub(crate) decoding_failure: Option<String>,
-    /// For each layer, the position of each field's column.
+    /// For each layer, the position of each field's column. The outer layer has the members of the value. The inner one
+    /// has the columns of a captured table, and a payload's members that are named like those of its envelope.
     positions: [BTreeMap<String, usize>; 2],
     pub(crate) schemas: Mutex<Schemas>,
     /// Whether the topic has Debezium's change events.
     pub(crate) is_captured: bool,
+    /// The ids of a captured table's columns, with which a renamed or dropped column is recognized.
     pub(crate) column_ids: Option<ColumnIds>,
     /// Whether [`CLOSED_ENVELOPES`] applies.
     pub(crate) has_closed_envelopes: bool,
@@ -94,8 +96,9 @@ pub(crate) enum Rows<'a> {
 }
 
 impl Table {
-    /// Looks up the topic, derives its columns from a sample of its records, and reports them to the caller.
-    /// `known_fields` are those that an earlier run of a standing query has used.
+    /// Looks up the topic, derives its columns from a sample of its records, and reports them to the caller. A field is
+    /// a member of the records' values, and gets a column. `known_fields` are those that an earlier run of a standing
+    /// query has used. They keep their columns even if the sample lacks them.
     pub(crate) fn open(session: &Arc<Session>, name: &str, known_fields: &[(String, Type)]) -> Result<Table> {
         let topic_name = name.strip_suffix(LATEST_SUFFIX).unwrap_or(name);
         let is_latest = topic_name != name;
@@ -103,9 +106,13 @@ impl Table {
             return Err(advice::unknown_topic(session, topic_name));
         };
 
+        // The query's options `from` and `to` are offsets or times. `offsets` and `times_ms` each return the limits of
+        // their kind, and are otherwise unbounded.
         let offsets = session.options.offsets();
         let within = |range: &std::ops::Range<Offset>| range.start.max(offsets.start)..range.end.min(offsets.end);
         let mut ranges: Ranges = topic.ranges.iter().map(|(partition, range)| (*partition, within(range))).collect();
+        // `session.first_ms` is where a standing query starts to read, or 0. `skip_before` moves the start of each
+        // range to the first record at or after `first_ms`.
         let first_ms = session.options.times_ms().start.max(session.first_ms.load(Relaxed));
         topic.skip_before(session, &mut ranges, first_ms)?;
 
@@ -117,10 +124,12 @@ impl Table {
             sample.add_known(field, *kind);
         }
         let columns = sample.columns(&session.options.text_columns);
-        // The table has only the columns that every table has.
+        // The columns before `FIRST_FIELD` are those that every table has, such as `_partition`.
         if let Some(reason) = sample.failure.as_ref().filter(|_| columns.len() == FIRST_FIELD) {
             session.warn(format!("{name} has no fields, because its values cannot be decoded: {reason}"))?;
         }
+        // The values wrap their rows, as Debezium's change events do, and the query's options keep it from unwrapping
+        // them.
         if sample.has_closed_envelopes {
             session.warn(format!("{name}: {CLOSED_ENVELOPES}"))?;
         }
@@ -141,7 +150,8 @@ impl Table {
             has_values: sample.values > 0,
             schemas: sample.schemas,
             is_captured: sample.is_captured,
-            // A standing query can meet the first rename later, so a table of change events always gets column ids.
+            // A standing query can meet the first renamed column later, so a table of change events always gets
+            // column ids.
             column_ids: sample.column_ids.or_else(|| sample.is_captured.then(ColumnIds::default)),
             has_closed_envelopes: sample.has_closed_envelopes,
             decoding_failure: sample.failure,
@@ -166,6 +176,7 @@ impl Table {
     /// Stores a plan that SQLite considers, and returns its number. It warns if a used column has the name of a field
     /// that is in another column.
     pub(crate) fn add_plan(&self, plan: Plan) -> Result<usize> {
+        // `NEW` is the column `_new`, which is true for the records of the newest step in a standing query's window.
         if self.is_latest() && plan.used.contains(&NEW) {
             return Err(Error::invalid(format!("{} has current values, so it has no _new", self.name)));
         }
@@ -213,7 +224,7 @@ impl Table {
         None
     }
 
-    /// The fields that the statement uses.
+    /// The fields that the statement uses, in the form that `open` takes as `known_fields`.
     pub(crate) fn used_fields(&self) -> Vec<(String, Type)> {
         let used: BTreeSet<usize> = self.state.lock().uses.iter().flat_map(|usage| usage.plan.used.clone()).collect();
         used.into_iter()
@@ -250,6 +261,8 @@ impl Table {
         };
 
         let state = &mut *self.state.lock();
+        // The list of skipped records can shrink when a run starts, and the session's memory budget gets the difference
+        // back.
         let bytes_before = state.skipped.bytes();
         state.skipped.start_run(&state.topic_id);
         self.session.release(bytes_before - state.skipped.bytes());
@@ -285,6 +298,8 @@ impl Table {
                 "the recent records of {} lack the field {}, so it is null; check whether it was renamed or removed",
                 self.name, self.columns[position].name
             );
+            // `warn_of_wait` sends a text only once, until `resolve` ends it. `resolve` ignores a text that was not
+            // sent.
             if count >= MAX_RECORDS_WITHOUT_FIELD {
                 self.session.warn_of_wait(warning)?;
             } else {
@@ -324,13 +339,15 @@ impl Table {
         ))
     }
 
-    /// The first scan of a use reads the topic. If SQLite asks again, the rows are indexed in memory.
-    /// `number` is that of the plan, and `arguments` are the values of its conditions.
+    /// The rows for one scan by SQLite. The first scan of a use reads the topic. If SQLite scans it again, as for the
+    /// inner table of a join, the rows are indexed in memory. `number` is that of the plan, and `arguments` are the
+    /// values of its conditions.
     pub(crate) fn rows(&self, number: usize, arguments: Vec<Value>) -> Result<(Arc<Plan>, Rows<'_>)> {
         let mut state = self.state.lock();
         let used = &mut state.uses[number];
         let plan = used.plan.clone();
         let none_ignored: &[bool] = &[];
+        // The bounds are the partitions, offsets, times and join values that the arguments select.
         let bounds = plan.bounds(&arguments, none_ignored);
 
         // The index is limited only by the arguments that have been the same in all scans. A join's values vary from
@@ -349,6 +366,8 @@ impl Table {
             used.first_arguments = Some(arguments.clone());
         }
 
+        // `varying` is `None` during the first scan, which needs no index. The lock is released before the topic is
+        // read.
         let index = match (used.index.clone(), &used.varying) {
             (Some(index), _) => index,
             (None, Some(varying)) => {

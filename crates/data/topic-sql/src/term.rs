@@ -15,15 +15,16 @@ use crate::{Column, Type, Value};
 
 /// The places that are searched for the record with a rejected value.
 pub(crate) const MAX_PLACES: usize = 8;
-/// Each use of a name copies its term. So a term keeps no longer string, path or place.
+/// Each use of a name copies its term, so a term keeps no string, path or place that is longer than this.
 pub(crate) const MAX_TEXT_BYTES: usize = 1 << 10;
 
 #[derive(Clone, Default)]
 pub(crate) struct Term {
-    /// What its values are, or are in the sample.
+    /// The kind of its values, judged by the sample if need be: numbers, text, times as text, and so on.
     pub(crate) sort: Option<Sort>,
-    /// What every value is, unless it is null.
+    /// The SQLite type that every value certainly has, unless it is null.
     pub(crate) class: Class,
+    /// Whether it is a column, a literal or computed. The other side of a comparison is converted to a column's type.
     pub(crate) origin: Origin,
     /// Set if it is certainly a time as a number.
     pub(crate) unit: Option<Unit>,
@@ -42,6 +43,7 @@ pub(crate) struct Term {
     pub(crate) is_decimal: bool,
     /// How its texts stand for bytes, if a schema says that they do.
     pub(crate) bytes: Option<ByteText>,
+    /// Set if SQLite compares its values as text although their type has other rules, as for an enum or a UUID.
     pub(crate) quirk: Option<Arc<Quirk>>,
     /// Whether it is certainly binary, and so equals no text.
     pub(crate) is_binary: bool,
@@ -109,6 +111,7 @@ impl Term {
 
     /// The term of a literal. Of a very long string, it keeps only that it is constant text.
     pub(crate) fn of_literal(value: Value) -> Term {
+        // Numbers have a `Scale`. An integer gets that of the unit, if any, in which it is a time of this century.
         let (sort, class) = match &value {
             Value::Boolean(_) => (Some(Sort::Boolean), Class::Integer),
             Value::Integer(integer) => {
@@ -141,8 +144,8 @@ impl Term {
             _ => Access::Typed,
         };
         let sort = Sort::of_column(column);
-        // The sample has no values, or only numbers as text of one length. Later values may sort differently, so the
-        // run watches them.
+        // The sample has no values, or only numbers as text of one length. Later values may sort differently, so they
+        // are watched while the query runs.
         let is_watched = matches!(sort, None | Some(Sort::Digits(Some(_)))) && column.name.len() <= MAX_TEXT_BYTES;
         Term {
             sort,
@@ -161,13 +164,13 @@ impl Term {
         }
     }
 
-    /// A nested value follows the rules of a column.
+    /// The term of a value from inside a JSON field, at `path` if that is known. It follows the rules of a column.
     pub(crate) fn nested(path: Option<String>) -> Term {
         let path = path.filter(|path| path.len() <= MAX_TEXT_BYTES);
         Term { sort: path.map(Sort::Nested), origin: Origin::Column, is_nested: true, ..Term::default() }
     }
 
-    /// Whether it is a nested value of which no path tells what it has been, as that of `json_each`.
+    /// Whether it is a nested value with an unknown path, such as a value of `json_each`.
     pub(crate) fn lacks_path(&self) -> bool {
         self.is_nested && self.sort.is_none() && !self.is_json
     }
@@ -197,7 +200,8 @@ impl Term {
     /// What holds for a value that is one of the two. A guarantee, such as `is_constant`, needs both. A hazard, such as
     /// `is_opaque`, needs only one.
     pub(crate) fn or(self, other: Term) -> Term {
-        // A literal is usually a default, and the other term says what the values mean.
+        // A literal is usually a default, as in `coalesce(price, 0)`, and the other term says what the values mean. So
+        // that one becomes `main`. A null, on either side, becomes `other`.
         let (main, other) = if self.literal.is_some() && !other.is_null() { (other, self) } else { (self, other) };
         // A null adds no values. But beside one, a literal is not the only possible value.
         if other.is_null() {
@@ -211,13 +215,18 @@ impl Term {
         };
         let sort = match main.sort {
             sort if sort == other.sort => sort,
-            // A path with a default keeps its path, so that its values are still checked after the run.
+            // `Nested` has the path of a value inside JSON, whose sort shows only when the query runs. With a default
+            // it keeps its path, so that its values are still checked after the run.
             sort @ Some(Sort::Nested(_)) if is_default => sort,
             _ if class.is_number() => Some(Sort::Number(Scale::Other)),
             _ => None,
         };
+        // If `main` is a column, the result counts as one too, but as untyped unless both have the same access and a
+        // known sort.
         let has_same_access = main.column == other.column && sort.is_some();
         let is_column = main.origin == Origin::Column && (is_default || other.origin == Origin::Column);
+        // A default does not change what the values of `main` stand for, so `origin`, `unit`, `bytes` and `is_computed`
+        // survive it. For `unit`, both must be numbers.
         Term {
             // Texts of different sorts may be times in different forms, which need a guard.
             class: if sort.is_some() { class } else { Class::Any },

@@ -23,7 +23,8 @@ impl Token<'_> {
     }
 }
 
-/// The tokens without the comments. A character that SQLite does not know is a token too, and so is `::`.
+/// The tokens without the comments. A punctuation character that SQLite does not know is a token too, and so is
+/// PostgreSQL's cast `::`, so that an error can suggest SQLite's syntax for it.
 pub(crate) fn of(text: &str) -> Vec<Token<'_>> {
     let mut tokenizer = Tokenizer::new();
     let mut tokens = Vec::new();
@@ -33,9 +34,9 @@ pub(crate) fn of(text: &str) -> Vec<Token<'_>> {
         let (is_token, length) = match tokenizer.split(rest.as_bytes()) {
             Ok((token, length @ 1..)) => (token.is_some(), length),
             _ if rest.starts_with("::") => (true, 2),
-            // The exceptions start a quoted text or a comment.
+            // The excluded characters start a quoted text or a comment.
             _ if rest.starts_with(|first: char| first.is_ascii_punctuation() && !"'\"`[/".contains(first)) => (true, 1),
-            // Such as a quote that never ends.
+            // The rest cannot be split, for example after a quote that never ends, and is dropped.
             _ => break,
         };
         if let Some(text) = rest.get(..length).filter(|_| is_token) {

@@ -37,6 +37,7 @@ impl Topic {
         if types::validate_topic_name(name).is_err() {
             return Ok(None);
         }
+        // `wait` blocks until the work is done. It fails if the caller drops the query meanwhile.
         let described = session.wait(async { Ok(session.cluster.admin.describe_topics([name.to_owned()]).await) })?;
         let described = match described.into_values().next().unwrap_or(Err(AdminError::Unanswered("describe_topics"))) {
             Ok(described) => described,
@@ -52,12 +53,14 @@ impl Topic {
         let partitions = if chosen.is_empty() { &all } else { chosen };
 
         let name: Arc<str> = name.into();
-        // In this order no start is beyond its end, unless retention has passed it.
-        // A start is the same at both isolation levels. But brokers take a `read_committed` request for it as the sign
-        // that the service which writes Iceberg tables is running, so a query must not send one.
+        // The starts are listed before the ends, so that a start exceeds its end only if retention has deleted records
+        // beyond the last stable offset. The range is then empty.
+        // A start is the same at both isolation levels. But the service that writes Iceberg tables polls the start with
+        // `read_committed`, and brokers conclude from that request that it is running, so a query must not send one.
         let starts = list(session, &name, partitions, OffsetSpec::Earliest, IsolationLevel::ReadUncommitted)?;
         let high_watermarks = list(session, &name, partitions, OffsetSpec::Latest, IsolationLevel::ReadUncommitted)?;
         let stable_ends = list(session, &name, partitions, OffsetSpec::Latest, ISOLATION)?;
+        // A last stable offset below the high watermark means an open transaction.
         let held_back =
             high_watermarks.into_iter().filter(|(partition, end)| stable_ends.get(partition) < Some(end)).collect();
         let range = |partition: &i32| {

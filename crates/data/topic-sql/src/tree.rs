@@ -86,6 +86,7 @@ pub(crate) fn written(node: &impl ToTokens) -> String {
     let mut previous = TokenType::TK_LP;
     for Word { kind, text: word, .. } in words(node) {
         let is_call = kind == TokenType::TK_LP && matches!(previous, TokenType::TK_ID | TokenType::TK_CAST);
+        // `is_among` takes a list of words with spaces between them.
         if !(is_joined || is_call || is_among(&word, ", ) .")) {
             text.push(' ');
         }
@@ -105,6 +106,7 @@ pub(crate) fn canonical<'a>(words: impl IntoIterator<Item = &'a str>) -> String 
             "." => _ = kept.pop(),
             // A string keeps its quotes and its case.
             _ if word.starts_with('\'') => kept.push(word.to_owned()),
+            // `tokens::name` removes the quotes and converts to lower case.
             _ => kept.push(tokens::name(word)),
         }
     }
@@ -147,20 +149,24 @@ fn words(node: &impl ToTokens) -> Vec<Word> {
     words.0
 }
 
-/// The user's text for each word that the tree prints. `None` if the tree prints something else than `text` has.
+/// The user's text for each of `words`, which the parser has printed from its tree of the statement `text`.
+///
+/// The parser normalizes some spellings, so one word can stand for several of the user's tokens, or for none. The
+/// result has one entry for each word all the same. It is `None` if the words cannot be matched with `text`.
 fn spellings(words: &[Word], text: &str) -> Option<Vec<String>> {
     let tokens = tokens::of(text);
     let mut rest = &tokens[..];
     let mut spellings = Vec::new();
     for word in words {
-        // This is the number of tokens in a spelling, if the rest of the text starts with it.
+        // Returns the number of tokens in a spelling if the remaining tokens start with it, in any case.
         let length = |spelling: &str| {
             let wanted = tokens::of(spelling);
             let is_equal = |(own, other): (&Token<'_>, &Token<'_>)| own.text.eq_ignore_ascii_case(other.text);
             rest.get(..wanted.len())?.iter().zip(&wanted).all(is_equal).then_some(wanted.len())
         };
         let count = match word.kind {
-            // The tree has the kind of a join, and not its words. JOIN takes them all.
+            // The tree keeps only the kind of a join, and not the user's keywords, such as LEFT OUTER. The printed
+            // keywords therefore get an empty text, and JOIN gets all tokens up to the user's JOIN.
             TokenType::TK_JOIN_KW => 0,
             TokenType::TK_JOIN => rest.iter().position(|token| token.is("JOIN"))? + 1,
             _ => {
@@ -173,6 +179,7 @@ fn spellings(words: &[Word], text: &str) -> Option<Vec<String>> {
         spellings.push(taken.iter().map(|token| token.text).collect::<Vec<_>>().join(" "));
         rest = after;
     }
+    // The words must account for the whole text, except for final semicolons, which the parser does not print.
     rest.iter().all(|token| token.is(";")).then_some(spellings)
 }
 

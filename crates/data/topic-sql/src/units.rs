@@ -10,6 +10,7 @@ const LIKELY_SECONDS: Range<f64> = 1e9..4.2e9;
 pub(crate) const LIKELY_DAYS: Range<i64> = 3_652..50_000;
 /// The years 2008 to 2036. They leave out 2 to the power of 30, 31, 40 and 41.
 const RECENT_SECONDS: Range<i64> = 1_200_000_000..2_100_000_000;
+/// A literal whose seconds are a multiple of this counts as round.
 const ROUND_SECONDS: i64 = 10_000_000;
 const MEBIBYTE: i64 = 1 << 20;
 /// As seconds, a larger number would be beyond the year 5000.
@@ -75,12 +76,13 @@ impl Unit {
         }
     }
 
-    /// The objection to comparing `name`, in this unit, with a time in another.
+    /// The error message for comparing the expression `name`, in this unit, with `other_name`, a time in the unit
+    /// `other`.
     pub(crate) fn mismatch(self, name: &str, other: Unit, other_name: &str) -> String {
         let remedy = self.converted(name, other);
         let message = format!("{name} looks like {}, and {other_name} like {}", self.name(), other.name());
         match (self, other) {
-            // A date of birth can be that early, so the number may really be in milliseconds.
+            // Read as milliseconds, such a number is in early 1970. That can be right, as for a date of birth.
             (Unit::Seconds, Unit::Milliseconds) => {
                 format!("{message}; write {remedy}. If it really is a time in early 1970, write epoch_ms({name})")
             }

@@ -9,7 +9,11 @@
 //!
 //! A `Term` is what is known of an expression: its `class` is certain, and its `sort` may rest on a sample. It is
 //! *opaque* if it has its own collation or is a row, so that a guard cannot compare it. Its `Access` is `Bounded` for
-//! the partition, the offset and the timestamp, whose conditions limit a scan.
+//! the partition, the offset and the timestamp, whose conditions limit a scan. It is `Typed` for a topic's column with
+//! a declared type, to which SQLite converts what a join looks up in it.
+//!
+//! A column is *watched* if the sample cannot tell whether it has numbers as text of different lengths. A term *lacks a
+//! path* if it is a nested value whose position in the field is unknown, such as a value of `json_each`.
 
 use sqlite3_parser::ast::{Expr, Literal, OneSelect, Operator, ResultColumn, Select};
 
@@ -41,6 +45,7 @@ impl Visited<'_> {
         Side { written: tree::written(self.expression), origin, unit, lacks_zone, is_json, places }
     }
 
+    /// Why this use of the operand would mislead. An operand whose `sort` is unknown gets no objection.
     fn objection(&self, usage: &Usage) -> Option<String> {
         self.term.operand(tree::written(self.expression))?.objection(usage)
     }
@@ -112,6 +117,7 @@ fn is_ordered_by_sample(left: &Term, right: &Term) -> bool {
 fn has_twins(literal: &Term) -> bool {
     match &literal.literal {
         Some(Value::Text(text)) => {
+            // `Measure::of` recognizes a text that stands for an instant, a time of day or a duration.
             literal.sort != Some(Sort::Text) || Measure::of(text).is_some() || is_among(text, "true false")
         }
         _ => !literal.is_null(),
@@ -336,8 +342,10 @@ impl Walk<'_> {
         if term.is_opaque {
             return;
         }
+        // A quirk is a type that SQLite compares as text although it has other rules, such as an enum or a UUID.
         self.found.warnings.extend(term.quirk.as_ref().and_then(|quirk| quirk.of_order(&written)));
         // Nothing is known of such values before the run. The collation orders texts that are no times by their bytes.
+        // A term has a sampling guard if a pattern has cut it out of a text.
         let may_be_time = (term.is_nested && !term.is_json) || (term.watched_column.is_some() && term.sort.is_none());
         if may_be_time || term.sampling_guard.is_some() || (term.is_ordered_by_time && !term.has_time_collation) {
             self.collate_by_time(expression);
@@ -450,6 +458,7 @@ impl Walk<'_> {
         mut right: Visited<'e>,
         scope: &Scope<'_>,
     ) {
+        // A comparison with NULL does not depend on the other side's type or form.
         if left.term.is_null() || right.term.is_null() {
             return;
         }
@@ -457,6 +466,7 @@ impl Walk<'_> {
             return self.use_beside_binary(if left.term.is_binary { &right } else { &left });
         }
         let is_ordered = is_among(operator, "< <= > >=");
+        // SQLite reads `a < x < b` as `(a < x) < b`.
         if is_ordered && matches!(left.expression, Expr::Binary(_, inner, _) if tree::is_ordering(*inner)) {
             let written = tree::written(whole);
             self.found.errors.push(format!("{written} compares the 1 or 0 of its first part; write a < x AND x < b"));
@@ -470,6 +480,7 @@ impl Walk<'_> {
         if is_meant_as_json && (left.term.is_json || right.term.is_json) {
             return;
         }
+        // Any other operand that `->` has taken out of a field is compared as its value, without JSON's quotes.
         self.open_json_string(&mut left, scope);
         self.open_json_string(&mut right, scope);
 
@@ -481,6 +492,7 @@ impl Walk<'_> {
             return self.use_in_list(right, &[left], scope);
         }
 
+        // `!=`, `IS` and `IS NOT` get the same checks as `=`.
         let plain_operator = if is_ordered { operator } else { "=" };
         let has_objection = self.object(&left, plain_operator, &right);
         // A collation does not matter beside a number.
@@ -492,16 +504,20 @@ impl Walk<'_> {
         }
 
         let is_time = is_converted_time(&left.term, &right.term) || is_converted_time(&right.term, &left.term);
+        // An equality with a bare column may be one that SQLite looks up for a join, so it counts as one.
         let is_join = !is_ordered && !is_time && (left.term.column.is_some() || right.term.column.is_some());
         // A column that limits a scan must stay bare, so the guard converts the other side. A join must stay a plain
         // equality for its lookup, so it is checked after the run. Otherwise a guard takes the operator's place.
         if left.term.column == Some(Access::Bounded) && (is_ordered || is_time) {
+            // `Guard::Bound` converts its second side to a number. The first is the column, with the operator as seen
+            // from it.
             self.guard_operand(&right, Guard::Bound(left.side(scope), plain_operator, right.side(scope)));
         } else if right.term.column == Some(Access::Bounded) && (is_ordered || is_time) {
             self.guard_operand(&left, Guard::Bound(right.side(scope), mirrored(operator), left.side(scope)));
         } else if is_join && (left.term.lacks_path() || right.term.lacks_path()) {
             self.use_in_join_without_path(whole, &left, operator, &right, scope);
         } else if is_join {
+            // SQLite prefers the left side's collation. That of times makes different forms of one instant equal.
             if !left.term.has_time_collation && (left.term.is_ordered_by_time || right.term.is_ordered_by_time) {
                 self.collate_by_time(left.expression);
             }

@@ -49,7 +49,8 @@ impl Value {
     pub fn display(&self, column: &str, is_time: bool) -> Option<String> {
         let is_named_time = column.contains("_timestamp") || [":start", ":end"].contains(&column);
         match self {
-            // The size must fit a time too, because a difference or a sum of timestamps can have such a name.
+            // A difference or a sum of timestamps can have such a name too, so the size must fit. `Unit::of_number`
+            // returns the unit in which a number is a time of this century, if there is one.
             Value::Integer(ms)
                 if (is_time || is_named_time) && Unit::of_number(*ms as f64) == Some(Unit::Milliseconds) =>
             {
@@ -152,7 +153,7 @@ pub fn json_object<'a>(members: impl IntoIterator<Item = (&'a String, &'a Value)
     format!("{{{}}}", members.into_iter().map(member).collect::<Vec<_>>().join(","))
 }
 
-/// A row of a standing query as a record.
+/// A row of a standing query as a record. Such a query runs repeatedly, each time over a window of record time.
 #[derive(Debug, PartialEq)]
 pub struct Output {
     /// The text of the column `_key`.
@@ -188,7 +189,7 @@ impl Output {
     }
 
     /// Builds the record from a row whose unit of `_timestamp` has been checked. A `_timestamp` that is negative or no
-    /// integer stays a member of the value.
+    /// integer stays a member of the value. `end_ms` is the exclusive end of the row's window.
     fn of_checked(columns: &[String], values: &[Value], end_ms: i64) -> Result<Output, Error> {
         let mut key = None;
         let mut timestamp_ms = end_ms - 1;

@@ -41,7 +41,8 @@ unsafe impl VTab for VirtualTable {
     type Aux = AssertUnwindSafe<Arc<Table>>;
     type Cursor<'a> = Cursor<'a>;
 
-    /// Declares the columns to SQLite. `table` is the one that `register` has passed.
+    /// Returns the `CREATE TABLE` statement that declares the columns to SQLite, and the table's state for later calls.
+    /// `table` is the one that `register` has passed, so it is never `None`.
     fn connect(
         _: &mut VTabConnection,
         table: Option<&Self::Aux>,
@@ -78,7 +79,7 @@ unsafe impl VTab for VirtualTable {
 struct Cursor<'a> {
     base: ffi::sqlite3_vtab_cursor,
     table: &'a Table,
-    /// For each column, whether a late check needs its texts.
+    /// For each column, whether a check after the run needs its texts.
     is_watched: Vec<bool>,
     scan: Option<(Arc<Plan>, Rows<'a>)>,
     /// `None` after the last row.
@@ -87,7 +88,7 @@ struct Cursor<'a> {
 
 enum Current {
     Scanned(Row),
-    /// A position in the join index.
+    /// A position in the join index, which holds the table's rows in memory for the look-ups of a join.
     Indexed(usize),
 }
 
@@ -139,7 +140,7 @@ unsafe impl VTabCursor for Cursor<'_> {
     fn column(&self, context: &mut Context, column: c_int) -> rusqlite::Result<()> {
         // A null in place of a column that was not read would be a wrong result.
         let value = self.value(column).ok_or(rusqlite::Error::InvalidColumnIndex(column as usize))?;
-        // A late check judges these texts after the run, for example whether numbers as text were sorted wrongly.
+        // These texts are checked after the run, for example for numbers as text that were sorted wrongly.
         if let Value::Text(text) = value
             && self.is_watched[column as usize]
         {

@@ -1,4 +1,7 @@
 //! Rejects a standing query whose statement does not fit its window, and would miss or repeat rows.
+//!
+//! A standing query runs in steps of `every_ms`, and each step reads the last `window_ms` of records. `:start` and
+//! `:end` are the window's bounds, and `_new` is true for the records of its newest step.
 
 use crate::analysis::Analysis;
 use crate::tokens::{self, Token};
@@ -10,6 +13,7 @@ const SUMMARIES: &str = "GROUP OVER LIMIT DISTINCT";
 /// Whether the rows of an empty window may depend on its time.
 pub(crate) fn uses_time(text: &str) -> bool {
     let tokens = tokens::of(text);
+    // `is` matches any of the words between the spaces.
     tokens.iter().any(|token| token.is(":start :end 'now'")) || calls(&tokens, |name| name == "ago")
 }
 
@@ -28,10 +32,12 @@ pub(crate) fn check_overlap(text: &str, schedule: &Schedule) -> Result<(), &'sta
          the rows of every window")
 }
 
-/// Fails if a lower bound on `_timestamp` asks for records from before the window.
+/// Fails if the statement `text` has a condition such as `_timestamp > ago('1h')` whose age is longer than the window.
+/// A step would silently miss the older records. An age that is no valid duration is not checked here.
 pub(crate) fn check_ages(text: &str, schedule: &Schedule) -> Result<(), String> {
-    // Binding has analyzed the same statement within the query's limits, so this needs no callback that stops it. The
-    // bounds show without the topics' columns too.
+    // `translated` turns the statement into SQL that SQLite can parse. `ages` has the `AGE` of each such condition,
+    // which the analysis finds without the topics' columns (`&[]`). It needs no callback that stops it (`&|| false`),
+    // because the statement has been analyzed within the query's limits before.
     for age in Analysis::of(&dialect::translated(text), &[], &|| false).ages {
         if config::units::duration_ms(&age).is_some_and(|age_ms| age_ms > schedule.window_ms) {
             return Err(format!(

@@ -63,7 +63,9 @@ pub(crate) async fn list(context: Context) -> Outcome {
     }
     // The brokers hide entries from a user without Describe on the cluster, so the page gets a notice.
     history::note_if_restricted(&context.admin()).await;
-    // One operation can have many entries, which HTML shows as one row. The empty closures ignore the progress.
+    // An entry records one change, and an operation such as a rebalance can have many. JSON has each entry, and HTML
+    // one row for each operation: `read_operations` reads the entries of a page of operations, and `operations`
+    // combines them. The empty closures ignore the progress.
     let history = if context.wants_json() {
         history::read(&context.admin(), &query, &|_| {}).await?
     } else {
@@ -71,7 +73,8 @@ pub(crate) async fn list(context: Context) -> Outcome {
         history::ChangeHistory { changes: history::operations(&entries.changes), ..entries }
     };
 
-    // An empty value removes the parameter, so this links to the newest page.
+    // `before` is an offset in the topic that stores the history, and `next_offset` is where the next older page
+    // starts. An empty value removes the parameter, so this links to the newest page.
     let link = context.link().with("before", "");
     let page = Page {
         topic,
@@ -88,6 +91,7 @@ pub(crate) async fn list(context: Context) -> Outcome {
 }
 
 /// Exports the matching changes from the newest on as CSV, including the routine ones that the page omits.
+/// Those are the requests that applications repeat.
 async fn download(context: &Context, query: ChangeQuery) -> Outcome {
     let query = ChangeQuery { before_offset: None, limit: MAX_EXPORTED, with_routine: true, ..query };
     let mut history = history::read(&context.admin(), &query, &|_| {}).await?;
@@ -97,7 +101,7 @@ async fn download(context: &Context, query: ChangeQuery) -> Outcome {
     // What the export lacks appears in it as an entry of the kind `gap`.
     for change in &export::take_entries(&mut history, &too_many, context.now_ms()) {
         let time = jiff::Timestamp::from_millisecond(change.at_ms).map(|time| format!("{time:.3}"));
-        // A cell is quoted, and escaped so that no spreadsheet takes it for a formula.
+        // A cell is quoted, and escaped so that no spreadsheet takes it for a formula. `.0` is its text.
         let cells = export::row(change, time.unwrap_or_default()).map(|text| record_filter::csv::cell(&text).0);
         csv += &(cells.join(",") + "\n");
     }

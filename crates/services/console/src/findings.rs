@@ -160,14 +160,18 @@ fn worst_first(mut findings: Vec<Finding>) -> Vec<Finding> {
 }
 
 impl Row {
+    /// The row of a finding on its own. `by_cause` then fills in the fields that relate it to others.
     fn new(context: &Context, mut finding: Finding) -> Row {
         let config = context.config();
-        // Only the first few partitions are shown, so those of internal topics come last.
+        // Only the first few partitions are shown, so those of internal topics come last. `shared_sort_by_key` is a
+        // stable sort like `sort_by_key`, with less generated code.
         finding.partitions.shared_sort_by_key(|partition| config.is_internal(&partition.topic));
         let is_of_connector = finding.conditions.iter().any(|condition| condition.subject.connector.is_some());
-        // A connector's error can quote records of any topic (`None`), so any masking rule for this user hides it.
+        // Masking rules hide fields of records from certain users. A connector's error can quote records of any topic
+        // (`None`), so any rule for this user hides it.
         let is_masked = is_of_connector && config.masking.hides(context.principal(), None);
-        // A name in the remedy's text may contain backticks, so a condition's own command comes first.
+        // `quoted` is the first `vltava` command between backticks in the remedy. A name in that text may contain
+        // backticks, so a condition's own command comes first.
         let quoted = finding.commands().next();
         let command = finding
             .conditions
@@ -203,6 +207,7 @@ impl Row {
 
     /// The label and the link of the page that handles it.
     fn manual_link(&self) -> Option<(&'static str, String)> {
+        // The page is the check's runbook if it has one, and otherwise its entry in the list of conditions.
         let page = problems::runbook(self.check)?;
         let label = if conditions::runbook(self.check).is_some() { "Open the runbook" } else { "Read about this" };
         Some((label, manual::link(page.strip_prefix("docs/")?)?))
@@ -228,6 +233,7 @@ fn subject_links(conditions: &[Active]) -> Vec<(String, String)> {
 
 /// Capitalizes a text about these conditions, unless it starts with one of their names, which are case-sensitive.
 fn sentence(text: &str, conditions: &[Active]) -> String {
+    // `values` has the other names and values that a condition's text contains.
     let mut names = conditions.iter().flat_map(|condition| {
         let Subject { connector, group, topic, mirror, .. } = &condition.subject;
         [connector, group, topic, mirror].into_iter().flatten().chain(condition.values.values())

@@ -181,8 +181,10 @@ pub(crate) fn first(limit: usize) -> Selection {
 
 /// The graphs of a topic, a group or a source connector.
 pub(crate) async fn graphs(context: &Context, subject: Subject) -> Panel {
-    // A day's graph also requests the last hour, whose finer steps `fit` prefers if the history is no older.
+    // A day's graph also requests the last hour. `fit` prefers its finer steps if the whole history is within that
+    // hour.
     let axes = [(HOUR_MS, SHORT_STEP_MS), (DAY_MS, LONG_STEP_MS)];
+    // Without a `topic`, a graph covers all topics of its subject. Each axis ends with the step that contains now.
     let graphs = axes.into_iter().filter(|(span, _)| *span <= span_ms(context)).map(|(span, step_ms)| GraphQuery {
         subject: subject.clone(),
         topic: None,
@@ -192,6 +194,7 @@ pub(crate) async fn graphs(context: &Context, subject: Subject) -> Panel {
     let reports = Reports::read(context, &query).await;
     reports.report_missing(context, "graphs");
 
+    // If no broker has any value, the panel has no charts.
     let lines = query.graphs.iter().enumerate().map(|(index, graph)| (graph.axis, reports.line(&query, index)));
     let Some((axis, line)) = fit(lines.collect()) else { return Panel::new(context, Vec::new(), &reports.gaps) };
 
@@ -199,7 +202,8 @@ pub(crate) async fn graphs(context: &Context, subject: Subject) -> Panel {
     // A point of a topic or a connector has the bytes in, the bytes out and the records in, per second. A point of a
     // group has the lag in offsets and the offsets finished per second.
     let values = |index: usize| line.iter().map(|values| values.map(|value| f64::from(value[index]))).collect();
-    // One broker has all of a group's lag at a time, so what it has lost is a gap in the line already.
+    // The charts mark their points before `until_ms` as incomplete, because a sum lacks a broker's part there. A group
+    // needs no mark: one broker has all of its lag at a time, so what that broker has lost is a gap in the line.
     let until_ms = if matches!(subject, Subject::Group(_)) { i64::MIN } else { reports.gaps.until_ms() };
     let charts = match subject {
         Subject::Topic(_) => [

@@ -107,6 +107,7 @@ fn render(path: &str, markdown: &str) -> String {
     // The closing tag that belongs to the open link.
     let mut link_end = "";
     for (index, event) in events.iter().enumerate() {
+        // Each arm gives the HTML that replaces the event, unless it pushes the event itself and continues.
         let html: CowStr<'_> = match event {
             Event::Start(Tag::Heading { level, .. }) => format!("<{level} id=\"{}\">", anchor(&events[index..])).into(),
             Event::Code(code) => command(code).into(),

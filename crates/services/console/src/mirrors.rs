@@ -66,6 +66,8 @@ async fn list(context: Context) -> Outcome {
 
     // Brokers report an unknown value as a negative number.
     let known = |number: i64| Some(number).filter(|number| *number >= 0);
+    // The listing has the request's search words and page. The table offers no choice of order, so the default sort
+    // column `name` is not used.
     let mut listing = Listing::new(&context, "name");
     let mut mirrors = Vec::new();
     let mut topics = Vec::new();
@@ -92,13 +94,14 @@ async fn list(context: Context) -> Outcome {
     // Topics with an error come first.
     topics.shared_sort_by_key(|topic| topic.error.is_empty());
     let topics = listing.page_of(topics);
-    // Conditions are the problems that the nodes report, and the default filter selects all. Each mirror's own become
-    // its findings.
+    // Conditions are the problems that the nodes report, and the default filter selects all. Those about a mirror
+    // become its findings, which the page shows with their causes and remedies.
     let conditions = health::conditions::read(&context.admin(), &Default::default()).await;
     let findings = Findings::new(
         &context,
         all.iter().flat_map(|mirror| health::mirrors::findings_with(mirror, &conditions)).collect(),
     );
+    // A condition may be about a topic or a group that has no page.
     let findings = findings.without_dead_links(&context).await;
     // The page links only to the topics that the user can open.
     let names = topics.iter().map(|topic| topic.name.clone()).collect();

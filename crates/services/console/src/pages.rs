@@ -51,7 +51,8 @@ impl Pages {
 /// Where a record is.
 pub(crate) type Position = (TopicPartition, Offset);
 
-/// The positions whose topic, partition or offset does not exist. One that cannot be checked is not among them.
+/// The positions whose topic or partition does not exist, or whose offset is outside the log. One that cannot be
+/// checked within `TIMEOUT` is not among them, and neither is one that compaction has removed from within the log.
 pub(crate) async fn absent_records(admin: &Admin, mut positions: BTreeSet<Position>) -> BTreeSet<Position> {
     if positions.is_empty() {
         return positions;

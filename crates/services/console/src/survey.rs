@@ -27,7 +27,8 @@ impl Survey {
         Ok(Survey { results: admin.describe_activity(&unfenced, request).await, cluster })
     }
 
-    /// The same for a page that has nothing to show without a response. `what` is missing for each other broker.
+    /// Like `take`, for a page that has nothing to show without a response: it fails if no broker responds. Otherwise
+    /// the page gets a notice that `what` is missing for each broker without a response.
     pub(crate) async fn require(
         context: &Context,
         request: &DescribeActivityRequest,
@@ -57,7 +58,8 @@ impl Survey {
         errors.min_by_key(|error| !is_rejection(error)).filter(|_| self.responses().next().is_none())
     }
 
-    /// Adds a notice for each broker without a response. `what` is a plural, such as "clients".
+    /// Adds a sentence to the page's notice about missing information for each broker without a response. `what` is a
+    /// plural, such as "clients".
     pub(crate) fn report_missing(&self, context: &Context, what: &str) {
         for id in self.cluster.nodes.iter().map(|node| node.node.id) {
             match self.results.get(&id) {
@@ -66,6 +68,7 @@ impl Survey {
                     context.missing(format!("The {what} of broker {id}: it runs Apache Kafka, which reports none."));
                 }
                 Some(Err(error)) => context.missing(format!("The {what} of broker {id}: {error}")),
+                // A fenced broker got no request.
                 None => context.missing(format!("The {what} of broker {id}: the broker is down.")),
             }
         }

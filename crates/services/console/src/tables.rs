@@ -143,6 +143,7 @@ async fn table_conditions(context: &Context, topic: Option<&str>) -> Vec<conditi
     conditions
 }
 
+/// The list of tables. If no table service is configured, the list is empty, and the page says so.
 async fn list(context: Context) -> Outcome {
     let service = context.tables()?;
     let mut tables: Vec<Table> = match &service {
@@ -150,8 +151,11 @@ async fn list(context: Context) -> Outcome {
         None => Vec::new(),
     };
 
+    // The listing has the request's search, order and page. `topic` is the default order.
     let mut listing = Listing::new(&context, "topic");
     tables.retain(|table| listing.matches(&table.topic));
+    // The `shared_sort` methods are stable sorts that compile to less code than the standard ones. So the topic breaks
+    // ties in the order below.
     tables.shared_sort_by(|a, b| a.topic.cmp(&b.topic));
     match listing.sort.as_str() {
         "rows" => tables.shared_sort_by_key(|table| table.rows),
@@ -160,10 +164,12 @@ async fn list(context: Context) -> Outcome {
         _ => {}
     }
 
+    // `page_of` expects ascending order. It applies the requested direction, and keeps the rows of the current page.
     let tables = listing.page_of(tables);
     for table in tables.iter() {
         table.note_unknowns(&context);
     }
+    // The findings are the service's current problems, as the page shows them.
     let findings = Findings::of_conditions(&context, table_conditions(&context, None).await).await;
     context.page("Tables", &List { is_configured: service.is_some(), findings, listing, tables })
 }
@@ -196,12 +202,12 @@ async fn resume(context: Context) -> Outcome {
 async fn drop_table(context: Context) -> Outcome {
     let topic = context.name("topic");
     let mut form = context.form();
-    // `confirm` checks that the user has typed the topic's name.
+    // `confirm` checks that the user has typed the topic's name. If not, the page is shown again with the form's error.
     if !form.confirm(topic) {
         let page = load(&context, form).await?;
         return context.rejected(&page.table.table, &page);
     }
-    // The user has confirmed it by typing the name.
+    // That confirmation also covers rows that the topic cannot bring back.
     service(&context)?.call(Method::DELETE, &["tables", topic], "discard-rows=true", None).await?;
     context.redirect("tables", &format!("Dropped the table of {topic}."))
 }

@@ -10,9 +10,10 @@ use axum::http::{HeaderMap, HeaderValue, Method, header};
 
 use crate::{HttpError, ServerConfig};
 
-/// Rejects a `Host` that does not name this machine. The server applies this to unauthenticated loopback listeners.
+/// Rejects a `Host` that a page could have used for DNS rebinding: any name but `localhost`, a listener's host and
+/// those in `http.allowed.hosts`. The server applies this to unauthenticated loopback listeners.
 pub fn check_host(headers: &HeaderMap, config: &ServerConfig) -> Result<(), HttpError> {
-    // Browsers always send the header.
+    // Browsers always send the header, so a request without it does not come from a page.
     let Some(host) = headers.get(header::HOST) else { return Ok(()) };
     let name = without_port(host.to_str().unwrap_or_default());
     // DNS rebinding needs a name that the page controls, so any literal IP address is safe.

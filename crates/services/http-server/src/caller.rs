@@ -141,6 +141,7 @@ impl<S: Sync> FromRequestParts<S> for Caller {
 
 /// Verifies the request's credentials with the server's `Access`.
 async fn authenticate(parts: &mut Parts) -> Result<Caller, HttpError> {
+    // The server attaches the connection to each request, so this fails only for a request that has bypassed it.
     let connection = Connection::of(&parts.extensions)?;
     let access = &connection.server.access;
     let mut authorization = parts.headers.get(header::AUTHORIZATION).cloned();
@@ -148,6 +149,7 @@ async fn authenticate(parts: &mut Parts) -> Result<Caller, HttpError> {
         // This hides the value from `Debug` output.
         value.set_sensitive(true);
     }
+    // The TLS handshake has set `certificate` to the principal of the client's certificate, if there was one.
     let credentials = match (&authorization, connection.certificate.get()) {
         _ if !access.requires_authentication() => Credentials::Anonymous,
         (Some(value), _) => parse_authorization(value).ok_or_else(|| {
@@ -156,6 +158,8 @@ async fn authenticate(parts: &mut Parts) -> Result<Caller, HttpError> {
         (None, Some(principal)) => Credentials::Certificate(principal.clone()),
         (None, None) => Credentials::Anonymous,
     };
+    // `access` rejects anonymous credentials if it requires authentication. The caller keeps the header, so that the
+    // request can be forwarded to a peer.
     Ok(Caller { grant: access.authenticate(credentials).await?, address: connection.address, authorization })
 }
 

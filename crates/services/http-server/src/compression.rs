@@ -29,7 +29,8 @@ pub(crate) fn decode(mut request: Request<Incoming>) -> Result<Request<Body>, Ht
     match names[..] {
         // Only a body with gzip as its single encoding goes on to the decoder below.
         [name] if is_gzip(name) && !request.body().is_end_stream() => {}
-        // Some clients put a character set there. Jetty ignores names that it does not know.
+        // Some clients put a character set there. Like Jetty, the HTTP server of the Java services, this ignores names
+        // that it does not know.
         _ if request.body().is_end_stream() || !names.iter().any(|name| is_compression(name)) => {
             return Ok(request.map(Body::new));
         }

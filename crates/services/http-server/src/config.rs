@@ -111,7 +111,8 @@ pub struct ServerConfig {
     pub listeners: Vec<Listener>,
     /// The TLS settings of its `https` listeners.
     pub tls: Option<ServerTls>,
-    /// The revocation lists, which the process enforces for as long as these settings exist.
+    /// The certificate revocation lists, which the process enforces for as long as these settings exist. `None` if no
+    /// list is configured.
     pub revocations: Option<tls::RevocationFile>,
     /// Its limits.
     pub limits: Limits,
@@ -124,12 +125,14 @@ pub struct ServerConfig {
     pub cors: Cors,
     /// Whether responses are compressed on request (`compression.enable`).
     pub compresses: bool,
-    /// Whether the service checks `Host` itself. Otherwise the server does, on unauthenticated loopback listeners.
+    /// Whether the service checks the `Host` header itself. Otherwise the server does, on unauthenticated loopback
+    /// listeners. No key sets it: such a service changes the field.
     pub leaves_host_to_service: bool,
 }
 
 impl ServerConfig {
-    /// Reads a service's keys and the stores that they name. `default_listener` applies if `listeners` is not set.
+    /// Reads a service's keys, and the TLS key stores, trust stores and revocation lists that they name.
+    /// `default_listener` applies if `listeners` is not set.
     pub fn from_properties(properties: &Properties, default_listener: &str) -> Result<ServerConfig, ConfigError> {
         let mut urls = list(properties, "listeners");
         if urls.is_empty() {

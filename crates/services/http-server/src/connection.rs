@@ -99,8 +99,9 @@ impl Connection {
 /// Serves a connection's requests until the client leaves, the connection is idle for too long, the client's
 /// certificate is revoked, or the server stops.
 pub(crate) async fn serve(connection: Arc<Connection>, socket: TcpStream, is_https: bool) {
-    // Without it a response is only slower.
+    // The error is ignored, because without TCP_NODELAY a response is only slower.
     let _ = socket.set_nodelay(true);
+    // The wrapper reports whether a response reaches the client, if its service has requested that (`sending`).
     let socket = TrackedSocket::new(socket, connection.clone());
     let mut timed_out = pin!(connection.timed_out());
     let mut stopping = pin!(connection.server.stopping.cancelled());
@@ -120,6 +121,7 @@ pub(crate) async fn serve(connection: Arc<Connection>, socket: TcpStream, is_htt
     };
 
     let service = service_fn(|request| respond(connection.clone(), request));
+    // A request's head must fit into hyper's read buffer, so the buffer's size limits the headers.
     let max_header_bytes = connection.server.config.limits.max_header_bytes.max(MIN_HEADER_BYTES);
     let requests = http1::Builder::new().max_buf_size(max_header_bytes).serve_connection(TokioIo::new(stream), service);
     let mut requests = pin!(requests);
@@ -138,6 +140,7 @@ pub(crate) async fn serve(connection: Arc<Connection>, socket: TcpStream, is_htt
 /// Returns `None` if the handshake fails.
 async fn handshake(connection: &Connection, socket: TrackedSocket, revoked: CancellationToken) -> Option<Established> {
     let tls = connection.server.config.tls.as_ref()?;
+    // `now` returns the TLS configuration that is in force for a new connection.
     let stream = TlsAcceptor::from(tls.config.now()).accept(socket).await;
     let stream =
         stream.inspect_err(|error| tracing::debug!(client = %connection.address, %error, "TLS handshake failed"));

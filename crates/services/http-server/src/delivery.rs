@@ -93,6 +93,8 @@ impl Probe {
         // A socket reports `BrokenPipe` for a reset that has followed the client's FIN.
         let is_closed = |error: io::Error| error.kind() == io::ErrorKind::BrokenPipe;
         let had_closed = self.has_reacted || self.socket.take_error().ok().flatten().is_some_and(is_closed);
+        // `may_await_delayed_ack` is true if at most two segments are unacknowledged, the most that a delayed ACK
+        // covers.
         !had_closed && Instant::now() < self.ack_due_at && runtime::socket::may_await_delayed_ack(&self.socket)
     }
 }
@@ -191,6 +193,8 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// The socket of a connection. It reports the outcome of the connection's tracked response.
 pub(crate) struct TrackedSocket {
     socket: TcpStream,
+    /// Its `sending` has the tracker of the response that is being written. Its `sent` has the last tracked response,
+    /// from its last byte until the next request.
     connection: Arc<Connection>,
     has_written: bool,
     /// The client has responded to earlier bytes. Only then does its kernel begin to delay acknowledgements.
@@ -257,8 +261,10 @@ impl AsyncWrite for TrackedSocket {
     /// So a completed flush means that the tracked response is written, and its probe starts here.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.socket).poll_flush(cx))?;
+        // `sending` is `None` unless a tracked response is being written.
         let sending = lock(&self.connection.sending).take();
-        // Without a second handle, dropping the tracker reports the response as lost.
+        // The probe needs a second handle of the socket. If that cannot be created, dropping the tracker reports the
+        // response as lost.
         if let Some(Tracker(tracked)) = sending
             && let Ok(socket) = self.socket.as_fd().try_clone_to_owned()
         {
@@ -278,6 +284,7 @@ impl AsyncWrite for TrackedSocket {
             }
             delivery.set(&mut probe, Outcome::Written);
             drop(probe);
+            // The socket's later reads and writes find the delivery here, and update its probe.
             *lock(&self.connection.sent) = Some(delivery.clone());
         }
         Poll::Ready(Ok(()))

@@ -68,7 +68,8 @@ pub fn peer_tls(
 pub fn revocation_file(properties: &Properties) -> Result<Option<RevocationFile>, ConfigError> {
     let keys = Keys::of(properties);
     let Some(location) = keys.value(tls::CRL_LOCATION) else { return Ok(None) };
-    // The trust store is optional here, so one that is missing or unreadable counts as empty.
+    // The trust store only adds CAs that can verify the lists' signatures, so one that is missing or unreadable counts
+    // as empty.
     let trusted = keys.roots(&Files::new(&OsFiles)).unwrap_or_default();
     RevocationFile::open(&OsFiles, location, trusted).map(Some).map_err(ConfigError)
 }
@@ -133,11 +134,14 @@ impl<'a> Keys<'a> {
         Choice::read(&protocols, &ciphers).map_err(|error| self.error("ssl.enabled.protocols", &error))
     }
 
-    /// Builds a listener's configuration, and finds when its certificate expires.
+    /// Builds a listener's configuration, and finds when its certificate, or a CA that has issued it, expires first.
+    /// That is `None` if the certificate cannot be parsed. `files` notes the files that are read, so that a change
+    /// reloads them.
     fn load(&self, files: &Files) -> Result<(Arc<rustls::ServerConfig>, Option<Expiry>), ConfigError> {
         let client_auth = self.client_auth()?;
         let roots = match client_auth {
-            // The trust store then only shows when the listener's own CA expires.
+            // Without client certificates, the trust store only shows when the listener's own CA expires, so it may be
+            // missing or unreadable.
             ClientAuth::None => self.roots(files).unwrap_or_default(),
             _ => self.roots(files)?,
         };

@@ -108,6 +108,7 @@ async fn read_body(request: Request) -> Result<Body, HttpError> {
         return Ok(Body::default());
     }
 
+    // The server puts its connection into each request's extensions, so this fails only for a request from elsewhere.
     let server = Connection::of(request.extensions())?.server.clone();
     let limit = server.config.limits.max_body_bytes;
     let too_large = || HttpError::new(413, format!("the request body exceeds {limit} bytes (http.max.request.bytes)"));
@@ -127,8 +128,8 @@ async fn read_body(request: Request) -> Result<Body, HttpError> {
             if bytes.len() + data.len() > limit {
                 return Err(too_large());
             }
-            // Waiting here could deadlock bodies that each hold a part of the memory.
-            // Each permit stands for one byte.
+            // All bodies share `body_memory`, which has one permit for each byte. Waiting for it could deadlock bodies
+            // that each hold a part of it.
             let more = server.body_memory.clone().try_acquire_many_owned(data.len() as u32);
             let more = more.map_err(|_| HttpError::new(503, "too many large requests are in progress; retry later"))?;
             match &mut memory {

@@ -125,6 +125,7 @@ async fn accept(ports: Vec<(Port, SocketAddr)>, shared: Arc<Shared>) {
         };
 
         open.retain(|(_, task)| !task.is_finished());
+        // At the limit, the connection that has been idle longest makes way. It is idle while it runs no handler.
         if open.len() >= shared.config.limits.max_connections {
             let idle =
                 open.iter().enumerate().filter_map(|(index, (connection, _))| Some((connection.idle_since()?, index)));
@@ -134,8 +135,9 @@ async fn accept(ports: Vec<(Port, SocketAddr)>, shared: Arc<Shared>) {
             drop(open.remove(longest_idle));
         }
 
-        // A web page can reach a loopback listener by DNS rebinding. Without authentication, only the check of the
-        // `Host` header stops that.
+        // A web page can reach a loopback listener by DNS rebinding: its own host name comes to resolve to the loopback
+        // address. Without authentication, only a check of the `Host` header stops that. With `leaves_host_to_service`,
+        // the service behind the router makes that check itself.
         let is_open_loopback = ports[index].1.ip().is_loopback() && !shared.access.requires_authentication();
         let checks_host = is_open_loopback && !shared.config.leaves_host_to_service;
         // `to_canonical` turns an IPv4-mapped IPv6 address into the IPv4 address, as the host of an ACL has it.

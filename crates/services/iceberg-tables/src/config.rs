@@ -22,7 +22,8 @@ use crate::options::PREFIX;
 /// The consumer's defaults. Its fetches are part of the process's memory, and a table waits for one after each job.
 const CONSUMER_DEFAULTS: [(&str, &str); 3] =
     [("client.id", "vltava-tables"), ("fetch.max.bytes", "4194304"), ("fetch.max.wait.ms", "250")];
-/// A registry that hangs holds one of few jobs, and the table retries by itself.
+/// The registry client's defaults. A registry that hangs would occupy one of the service's few jobs, and the table
+/// retries by itself, so the timeout is short and the client does not retry.
 const REGISTRY_DEFAULTS: [(&str, &str); 2] = [("http.read.timeout.ms", "5000"), ("max.retries", "0")];
 /// The keys below `schema.registry.`, apart from `ssl.*`. The credentials' source follows from the others.
 const REGISTRY_KEYS: [&str; 7] = [
@@ -44,7 +45,7 @@ pub(crate) struct Selection {
     pattern: Option<Regex>,
     /// The topics of the node's own services.
     service_topics: Vec<String>,
-    /// By the topic keys without their prefix.
+    /// The keys `table.*` without that prefix. They are the defaults of the topic keys `vltava.table.*`.
     pub(crate) defaults: BTreeMap<String, String>,
 }
 
@@ -117,8 +118,9 @@ pub struct TablesConfig {
 }
 
 impl TablesConfig {
-    /// For a process that runs nothing else. The allocator would keep the buffers of each written file for a second,
-    /// which doubles the memory of a busy table.
+    /// For a process that runs nothing else: it returns freed memory at once above three quarters of `buffer.memory`.
+    /// The allocator would keep the buffers of each written file for a second, which doubles the memory of a busy
+    /// table.
     #[must_use]
     pub fn in_own_process(mut self) -> TablesConfig {
         self.purge_above_bytes = Some(self.buffer_bytes / 4 * 3);
@@ -162,9 +164,10 @@ impl TablesConfig {
         let properties: Properties = pairs.into_iter().map(|(key, value)| (key, value.trim().to_owned())).collect();
         let mut keys = Keys(properties.clone());
 
-        // The client shares `ssl.*` with the listeners.
-        // So those keys stay for the client, and the other HTTP keys are left to `HttpSettings`.
+        // The Kafka client shares `ssl.*` with the listeners, so those keys stay. The other HTTP keys are left to
+        // `HttpSettings`.
         keys.0.retain(|key, _| !is_http_key(key) || key.starts_with("ssl."));
+        // This is the Iceberg namespace of the tables.
         let namespace = keys.text("namespace").unwrap_or_default();
         if !namespace.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte)) {
             return Err(ConfigError(format!(
@@ -174,6 +177,7 @@ impl TablesConfig {
 
         let store = keys.store(cluster_store)?;
         let catalog = keys.catalog()?;
+        // `home` is the store for the tables' files. Without one, an external catalog must choose their location.
         if store.home.is_none() && catalog.is_none() {
             let text = "tables need a location: set `store.url` or `catalog.uri`, or `vltava.store.url` in a node";
             return Err(ConfigError(text.to_owned()));
@@ -188,6 +192,7 @@ impl TablesConfig {
         let placeholder = keys.text("unavailable.value.placeholder").unwrap_or_default();
         let buffer_bytes = keys.number("buffer.memory", 65_536)?;
         let state_dir = keys.text("state.dir").map_or_else(std::env::temp_dir, PathBuf::from);
+        // Each read above has removed its keys, and this takes the rest as the Kafka client's, so it must come last.
         let (consumer, mut warnings) = keys.consumer()?;
         warnings.extend(properties.iter().filter_map(|(key, value)| registry_warning(key, value)));
 
@@ -286,6 +291,7 @@ impl Keys {
         let own = self.with_prefix("store.");
         let mut others = Properties::from_iter(cluster);
 
+        // The keys `store.option.*` are passed to the `object_store` crate, and have no definitions here.
         if let Some(key) = own.keys().find(|key| {
             !key.starts_with("option.") && ::config::find(Scope::Broker, &format!("vltava.store.{key}")).is_none()
         }) {
@@ -325,7 +331,7 @@ impl Keys {
             location: None,
         };
         for (name, url) in [("uri", Some(&options.uri)), ("oauth2-server-uri", options.oauth2_server_uri.as_ref())] {
-            // `describe` shows the URL to every reader.
+            // The URL must have no credentials, because a table's description shows it to every reader.
             if url.is_some_and(|url| url.contains('@') || !(url.starts_with("http://") || url.starts_with("https://")))
             {
                 return Err(ConfigError(format!("`catalog.{name}` must be an http or https URL without credentials")));

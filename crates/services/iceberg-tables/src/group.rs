@@ -42,10 +42,13 @@ impl Members {
     }
 }
 
-/// Keeps this process in its group, and publishes the members of each generation.
+/// Keeps this process in its group, and publishes the members of each generation in `shared.members`, from which the
+/// process derives its tables. It never returns.
 pub(crate) async fn run(shared: Arc<Shared>, member: ClassicMember) {
-    // A cluster without tables gets no group, and no `__consumer_offsets` for it.
+    // `shared.topics` are the topics that are written to tables. A cluster without any gets no group, and no
+    // `__consumer_offsets` for it.
     drop(shared.topics.subscribe().wait_for(|topics| !topics.is_empty()).await);
+    // `retry` computes the back-off, and can raise a condition, which is a problem that is reported to the operator.
     let mut retry = shared.conditions.retry(Backoff::new(Duration::from_millis(100), Duration::from_secs(5)));
     let mut is_joined = false;
     loop {

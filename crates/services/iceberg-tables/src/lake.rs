@@ -22,7 +22,7 @@ use crate::writer::KeyIndex;
 pub(crate) const MAX_COMMIT_ATTEMPTS: u32 = 6;
 const COMMIT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 
-/// The keys of maintenance.
+/// The settings of maintenance, which merges small files, expires snapshots, and deletes unused files.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Maintenance {
     pub(crate) is_enabled: bool,
@@ -51,7 +51,8 @@ pub(crate) struct Lake {
 pub(crate) struct TableState {
     /// The table's name when its writer was last opened.
     pub(crate) table_name: parking_lot::Mutex<Option<String>>,
-    /// It is held during a commit, so that the writer and maintenance do not conflict with each other.
+    /// The index with which an upsert finds the row that it replaces. Its lock is held during a commit, so that the
+    /// writer and maintenance do not conflict with each other.
     pub(crate) index: tokio::sync::Mutex<KeyIndex>,
     /// The data files whose rows would take too much memory in the current schema. They are merged with no others.
     /// Such a file lacks columns within lists, each of which would need a null for every element.
@@ -68,9 +69,12 @@ pub(crate) struct TableState {
 }
 
 impl TableState {
+    /// The state of a table that has not been loaded yet. Its counters, which the metrics report, start at zero.
     pub(crate) fn new(lake: &Lake) -> TableState {
         TableState {
             table_name: parking_lot::Mutex::default(),
+            // The index keeps its file in `state_dir`. The random bytes are the secret of its hash, so that a producer
+            // cannot make two record keys collide.
             index: KeyIndex::new(lake.state_dir.clone(), lake.random.next_16()).into(),
             narrow_files: parking_lot::Mutex::default(),
             records: 0.into(),
@@ -113,6 +117,7 @@ impl Lake {
     pub(crate) async fn load_own(&self, state: &TableState, topic: &str) -> Result<Option<Table>> {
         let name = state.table_name.lock().clone();
         let table = self.catalog.load(name.as_deref().unwrap_or(topic)).await?;
+        // `for_topic` gives `None` for a table that this service does not write from this topic.
         Ok(table.filter(|table| Mode::for_topic(table, topic).is_some()))
     }
 

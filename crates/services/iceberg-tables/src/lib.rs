@@ -83,18 +83,19 @@ pub enum StartError {
 /// What the tasks of the service share.
 struct Shared {
     config: TablesConfig,
+    /// The access to the tables: the catalog, the schema registry, and the settings that all tables share.
     lake: Arc<Lake>,
     admin: Admin,
     /// The problems that this process reports to the cluster, such as `table-stalled`.
     conditions: Conditions,
-    /// Under which other machines reach this process.
+    /// The URL under which other machines reach this process.
     url: String,
     /// The enabled topics.
     topics: watch::Sender<Arc<topics::Topics>>,
     members: watch::Sender<group::Members>,
     /// The tables of this process.
     assigned: Mutex<BTreeMap<String, Arc<TableState>>>,
-    /// Those that are neither stopped nor on standby, with their retention.
+    /// Those that are neither stopped nor on standby, with their retention in milliseconds. Maintenance works on them.
     writing: Mutex<BTreeMap<String, Option<i64>>>,
     /// Those that were dropped or resumed through this process, until the engine has opened them again.
     changed: Mutex<BTreeSet<String>>,
@@ -125,16 +126,20 @@ impl Tables {
         // This only validates the settings. The engine creates its consumer later, and relies on that check.
         Consumer::new(config.consumer.clone()).map_err(invalid)?;
         let admin = Admin::new(AdminConfig::new(client.clone()).api_timeout(CLUSTER_TIMEOUT)).map_err(invalid)?;
+        // The processes of the service form a classic group, in which they divide the tables among themselves.
         let link = CoordinatorLink::new(client.clone(), &config.group).map_err(invalid)?;
         // The session timeout also serves as the rebalance timeout.
         let member = link.classic_member(group::PROTOCOL, config.session_timeout, config.session_timeout);
 
+        // Besides the configured logins, the API accepts the tokens that this service has issued.
         let access = Arc::new(api::TokenAccess::new(config.http.access()?, lake.clone()));
         let bound = Server::bind(config.http.server.clone()).await?;
+        // `bind` fails without a listener, so there is a first one. With `None`, the URL has the listener's own host,
+        // or else the machine's name.
         let url = bound.listeners()[0].advertised(None).url();
 
         let conditions = Conditions::new(&format!("the table writer {url}"), clock, random);
-        // The remedies of the conditions have commands with this URL.
+        // A condition is a problem that the cluster's health reports. Its remedy can have a command with this URL.
         conditions.set_value("url", &url);
 
         let shared = Arc::new(Shared {
@@ -155,15 +160,21 @@ impl Tables {
 
         let mut tasks = JoinSet::new();
         let stop = CancellationToken::new();
+        // The ACLs of the service's group decide who sees the conditions that it reports to the brokers.
         let owner = Owner::Group(shared.config.group.clone());
         tasks.spawn(health::conditions::keep_reported(shared.admin.clone(), shared.conditions.clone(), owner));
+        // This keeps `shared.topics` current, and `group::run` does the same for `shared.members`.
         tasks.spawn(shared.clone().follow_topics());
+        // This reports a table whose topic was created again without `vltava.table.enable`, and so has no writer.
         tasks.spawn(recreated::watch(shared.clone()));
         tasks.spawn(group::run(shared.clone(), member.clone()));
+        // Maintenance merges the tables' small files, and deletes those that are no longer needed.
         if shared.lake.maintenance.is_enabled {
             tasks.spawn(maintenance::run(shared.clone()));
         }
 
+        // The engine reads the topics and writes the tables. It is apart from `tasks`, because a stop first waits for
+        // it to commit what is buffered, and only then aborts the others.
         let engine = AbortOnDropHandle::new(tokio::spawn(engine::Engine::run(shared.clone(), stop.clone())));
         Ok(Tables { server: bound.serve(api::router(shared, access.clone()), access), member, stop, engine, tasks })
     }

@@ -94,12 +94,14 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// `values` has valid values, by the keys without [`PREFIX`].
+    /// Parses a topic's `values`, whose keys lack the `PREFIX`. A missing key has its default from the topic keys'
+    /// definitions. The values must be valid already, so the fallbacks after parsing do not apply in practice.
     pub(crate) fn new(values: &BTreeMap<String, String>) -> Options {
         let text = |name: &str| {
             let default = || config::find(Scope::Topic, &format!("{PREFIX}{name}"))?.default_text();
             values.get(name).map(|value| value.trim()).or_else(default).unwrap_or_default()
         };
+        // The remaining value of both `format` and `mode` is `auto`. The modes for change events cannot be configured.
         let formats = [("registry", Format::Registry), ("json", Format::Json), ("bytes", Format::Bytes)];
         Options {
             mode: [Mode::Append, Mode::Upsert, Mode::UpsertByPartition]
@@ -118,13 +120,15 @@ impl Options {
         }
     }
 
-    /// A name that would be too long with the topic's in it is the topic's.
+    /// The table's name: the template `vltava.table.name` with the topic filled in. It is the topic's own name if the
+    /// template is empty, or if the result is no valid name, such as one that is too long.
     pub(crate) fn table_name(&self, topic: &str) -> String {
         table_name(&self.name, topic).unwrap_or_else(|| topic.to_owned())
     }
 
-    /// An upsert can hit a row of any age, so the records' timestamps would only spread its deletes.
-    /// So an upsert table leaves out the items with an empty path, which stand for the record's timestamp.
+    /// The items by which a table of this mode is partitioned. An item with an empty path stands for the record's
+    /// timestamp, and only an append table uses it. An upsert can hit a row of any age, so the timestamps would only
+    /// spread its deletes.
     pub(crate) fn partition_by(&self, mode: Mode) -> impl Iterator<Item = &PartitionBy> {
         self.partition_by.iter().filter(move |item| mode == Mode::Append || !item.path.is_empty())
     }

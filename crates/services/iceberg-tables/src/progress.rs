@@ -39,7 +39,8 @@ pub(crate) struct Progress {
     pub(crate) positions: Vec<Position>,
     /// The table has all records that the topic had at this time.
     pub(crate) caught_up_ms: i64,
-    /// The newest timestamps of a delete, and of a change event with a placeholder.
+    /// The newest timestamps of a delete, and of a change event with a placeholder, which stands for a large value that
+    /// an update has not changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) newest_delete_ms: Option<i64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -73,12 +74,16 @@ pub(crate) struct Progress {
     /// The last commit that has emptied or rebuilt the table with new columns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) columns_commit: Option<String>,
+    /// The renames of columns that the table has seen.
     #[serde(default, skip_serializing_if = "Renames::is_empty")]
     pub(crate) renames: Renames,
+    /// The renames of the key's columns.
     #[serde(default, skip_serializing_if = "KeyNames::is_empty")]
     pub(crate) key_names: KeyNames,
+    /// The schemas of the keys that the table has seen.
     #[serde(default, skip_serializing_if = "KeyTypes::is_empty")]
     pub(crate) key_types: KeyTypes,
+    /// The types that the columns had before a rebuild.
     #[serde(default, skip_serializing_if = "FormerTypes::is_empty")]
     pub(crate) former_types: FormerTypes,
     /// The rows without `_kafka` in the files of an upsert table. No record can replace or delete them.
@@ -141,6 +146,7 @@ pub(crate) struct Position(pub(crate) i64, pub(crate) Option<i32>);
 impl Progress {
     /// That of a table without a commit, which starts at the log's start.
     pub(crate) fn initial(topic: &Topic, now_ms: i64) -> Progress {
+        // A log is `None` if its leader has not responded.
         let positions = topic.logs.iter().map(|log| Position(log.map_or(0, |log| log.start), None)).collect();
         Progress {
             commit: String::new(),
@@ -185,7 +191,7 @@ impl Progress {
     pub(crate) fn rebuilding(&self, topic: &Topic, now_ms: i64) -> Progress {
         let ends = topic.ends();
         let mut rebuilding = Progress::initial(topic, now_ms);
-        // The offsets of an earlier `empty` apply only to the same topic.
+        // The offsets of an earlier `empty` apply only to the same topic. `has_id` also accepts a mirror's copy.
         for (partition, offset) in self.emptied_below.iter().filter(|_| topic.has_id(&self.topic_id)) {
             // After a truncation, the offset is one of another log.
             if ends.get(partition).is_some_and(|end| offset <= end) {
@@ -256,6 +262,7 @@ impl Progress {
         if self.is_edited == Some(true) {
             return Some("another engine has deleted, updated or inserted rows");
         }
+        // `compares_values` means that keys in JSON are compared by their values instead of their bytes.
         // `tombstone_retention_ms` is set exactly if the topic is compacted.
         let has_old_keys = !self.key_names.is_empty() || self.key_types.compares_values;
         (has_old_keys && topic.tombstone_retention_ms.is_some()).then_some(
@@ -301,7 +308,7 @@ impl Progress {
         let is_trimmed = (0..).zip(&topic.logs).any(|(partition, log)| {
             log.is_some_and(|log| log.start > self.emptied_below.get(&partition).copied().unwrap_or(0))
         });
-        // A placeholder stands in a change event for a large value that an update has not changed.
+        // `tombstone_retention_ms` is set exactly if the topic is compacted.
         let is_compacted = topic.tombstone_retention_ms.is_some();
         let causes = [
             (self.has_adopted_rows(table), "it had rows before the service wrote to it"),
@@ -328,7 +335,6 @@ impl Progress {
                 topic.id, self.topic_id
             ));
         }
-        // `unproven` is a change of the source's columns that the connector could not follow for certain.
         let gap = (0..topic.logs.len()).find_map(|partition| self.obstacle_in(topic, partition));
         gap.or_else(|| self.unproven.as_ref()?.obstacle(&topic.name))
     }
@@ -353,10 +359,13 @@ impl Progress {
             .then(|| format!("the table has read partition {partition} up to offset {offset} from a log that is gone"))
     }
 
-    /// Accepts every obstacle and difference. The affected partitions continue at their log's start.
+    /// The progress after an operator's `resume`, which accepts every obstacle and difference. A partition with an
+    /// obstacle continues at its log's start, and all do if the topic was recreated.
     pub(crate) fn resumed(&self, topic: &Topic, now_ms: i64) -> Progress {
-        // What describes the table's rows and columns is always kept. What refers to offsets or times is kept only for
-        // the same topic.
+        // What describes the table's columns, its keys and its lost or edited rows is always kept. The state of reading
+        // the log is kept only for the same topic, which includes a mirror's copy of it. The fields that neither list
+        // names return to their initial values, which clears `difference` and `errors`. `accepted` ends the obstacle
+        // of an unproven change of columns.
         let initial = Progress {
             was_resumed: true,
             was_reset: self.was_reset,
@@ -378,6 +387,7 @@ impl Progress {
             true => Progress {
                 caught_up_ms: self.caught_up_ms,
                 newest_delete_ms: self.newest_delete_ms,
+                newest_placeholder_ms: self.newest_placeholder_ms,
                 read: self.read.clone(),
                 last_read: self.last_read.clone(),
                 doubts: self.doubts.clone(),
@@ -392,6 +402,8 @@ impl Progress {
             if is_same_topic && partition < topic.logs.len() && self.obstacle_in(topic, partition).is_none() {
                 resumed.positions[partition] = *position;
             } else {
+                // The position stays at the log's start. The rows from the old offsets stay in the table, although the
+                // log may lack their records.
                 resumed.keep_rows_below(partition as i32, position.0);
             }
         }
@@ -416,6 +428,7 @@ impl Progress {
             return Ok(());
         }
         let schema = table.metadata.schema()?;
+        // If another engine has changed the schema, the `_kafka` timestamp may be missing, so the time stays unknown.
         if check_schema(&schema).is_ok() {
             let live = table.live_files(kafka_field(&schema, KafkaColumn::Timestamp).id).await?;
             // A file without a bound may have rows of any time.

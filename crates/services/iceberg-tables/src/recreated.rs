@@ -18,10 +18,13 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// For each table without a writer, the name and the id of the topic that it was written from.
 type Sources = BTreeMap<String, String>;
 
-/// Keeps the conditions up to date until the process stops. `raiser` holds them.
+/// Keeps the conditions, which are the problems that `vltava cluster health` shows, up to date until the process stops.
 pub(crate) async fn watch(shared: Arc<Shared>) {
+    // The raiser keeps the conditions of its last `set` raised.
     let raiser = shared.conditions.raiser();
-    // The catalog is read again only when the written tables change, or while a table may be dropped as the remedy.
+    // The written tables are those of the enabled topics. `known` caches them with the sources of the other tables. The
+    // catalog is read again only when they change, or while `raiser` holds a condition, whose remedy may be to drop the
+    // table.
     let mut known: Option<(BTreeSet<String>, Sources)> = None;
     loop {
         tokio::time::sleep(INTERVAL).await;
@@ -30,7 +33,8 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
             Some((_, sources)) => Ok(sources),
             None => read_sources(&shared, &written).await,
         };
-        // The writers and the listing of the topics report these failures. The last result stays meanwhile.
+        // A failure to read the catalog or the topics leaves the conditions as they are. It is not reported here,
+        // because the writers and the listing of the topics meet it too.
         let Ok(sources) = sources else { continue };
         if let Ok(found) = find(&shared, &sources).await {
             raiser.set(found);
@@ -49,6 +53,7 @@ async fn read_sources(shared: &Shared, written: &BTreeSet<String>) -> Result<Sou
         }
         // The catalog can have tables of other writers, which this service cannot load.
         let Ok(Some(table)) = catalog.load(&name).await else { continue };
+        // Only a table to which this service has committed has a `Progress`.
         if let Ok(Some(progress)) = Progress::of(&table) {
             sources.insert(topic_of(&table).to_owned(), progress.topic_id);
         }
@@ -62,6 +67,7 @@ async fn find(shared: &Shared, sources: &Sources) -> Result<Vec<Condition>> {
     if sources.is_empty() {
         return Ok(found);
     }
+    // The description has no offsets, so it does not wait for a leader that is down.
     for topic in shared.describe_without_logs(sources.keys().cloned().collect()).await? {
         let name = &topic.name;
         let is_new = sources.get(name).is_some_and(|id| !topic.has_id(id));

@@ -1,5 +1,5 @@
-//! Recognizes the topics in which services keep their state. A pattern gives them no table, because they have secrets,
-//! and anyone who reads the tables' directory bypasses the topics' ACLs.
+//! Recognizes the topics in which services keep their state. A pattern that selects topics for Iceberg tables skips
+//! them, because they have secrets, and anyone who reads the tables' directory bypasses the topics' ACLs.
 
 use vltava_client::ConsumerRecord;
 
@@ -25,7 +25,8 @@ pub(crate) fn has_usual_name(name: &str, is_compacted: bool) -> bool {
         _ => false,
     };
     let is_of_registry = name.starts_with('_') && words.contains(&"schemas");
-    // Connect and the registry keep their state only in compacted topics.
+    // The two prefixes mark the internal topics of Kafka and of Confluent's services. Connect and the registry keep
+    // their state only in compacted topics, so a similar name alone does not count.
     name.starts_with("__") || name.starts_with("_confluent") || (is_compacted && (is_of_connect || is_of_registry))
 }
 

@@ -47,7 +47,8 @@ pub(crate) struct Topic {
     pub(crate) options: Options,
     /// `delete.retention.ms`, if the topic is compacted.
     pub(crate) tombstone_retention_ms: Option<i64>,
-    /// Since this time, the process has watched the topic's keys, and they have never kept tombstones for less time.
+    /// Since this time, the process has watched the topic's keys without a gap, and the retention of tombstones has
+    /// never been shorter than it is at present.
     pub(crate) watched_ms: i64,
     /// By partition. `None` if the leader has not responded.
     pub(crate) logs: Vec<Option<Log>>,
@@ -126,6 +127,7 @@ impl Topic {
         // `None` means that the key is not set, so the pattern decides.
         let is_enabled = values.get("enable").map(|flag| flag.trim().eq_ignore_ascii_case("true"));
         let is_matched = is_enabled.is_none() && selection.matches(&description.name);
+        // A service's topic is one that a service of this node uses, or one with a name that is usual for such a topic.
         let is_of_service = selection.is_of_own_service(&description.name)
             || service_topics::has_usual_name(&description.name, is_compacted);
         Topic {
@@ -193,8 +195,8 @@ impl Shared {
         }
     }
 
-    /// Returns the first failure. A topic that cannot be described keeps its last description.
-    /// Replaces the shared list of topics with the enabled ones among `all`.
+    /// Replaces the shared list of topics with the enabled ones among `all`, and returns the first failure. A topic
+    /// that cannot be described keeps its last description.
     async fn publish(&self, all: &[TopicDescription]) -> Option<String> {
         let (mut topics, failures) = self.with_configs(all).await;
         topics.retain(|topic| topic.is_enabled);
@@ -293,8 +295,11 @@ impl Shared {
     }
 }
 
-/// Reads the bounds of the topics' logs. Brokers recognize a running service by these requests for the earliest
-/// committed offsets. Without them, they raise `table-unserved`.
+/// Fills in each topic's `logs`, `high_watermarks` and `log_failure`. A partition whose leader fails any of the three
+/// requests gets no log and a high watermark of 0.
+///
+/// Brokers recognize a running table service by its ListOffsets requests for the earliest offset with
+/// `read_committed`. Without these, they report the problem `table-unserved`.
 pub(crate) async fn describe_logs(admin: &Admin, topics: &mut [Topic]) {
     let partition = |topic: &Topic, index: usize| TopicPartition::new(topic.name.as_str(), index as i32);
     let all: Vec<TopicPartition> =
@@ -303,7 +308,8 @@ pub(crate) async fn describe_logs(admin: &Admin, topics: &mut [Topic]) {
         let partitions: Vec<_> = all.iter().map(|partition| (partition.clone(), spec)).collect();
         admin.list_offsets(partitions, isolation)
     };
-    // In this order, a record that arrives meanwhile does not seem to be behind an open transaction.
+    // `biased` starts the requests in this order. If the high watermark were read after the last stable offset, a
+    // record that arrives in between would seem to be behind an open transaction.
     let (highs, starts, ends) = tokio::join!(
         biased;
         list(OffsetSpec::Latest, IsolationLevel::ReadUncommitted),

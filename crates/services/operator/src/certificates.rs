@@ -34,7 +34,8 @@ impl ClientsCa {
         Ok(ClientsCa { pem, expires: authority.expires(), authority })
     }
 
-    /// A certificate for `CN=name`, also as a PKCS#12 store with this password. `now` is in seconds since 1970.
+    /// A new key and a certificate for `CN=name` that is valid for `days`, also as a PKCS#12 store with this password.
+    /// `now` is in seconds since 1970.
     pub(crate) fn issue(&self, name: &str, now: i64, days: i64, password: &str) -> Result<Issued, String> {
         if name.len() > MAX_NAME_LENGTH {
             return Err(format!("the name of a TLS user may have at most {MAX_NAME_LENGTH} characters"));
@@ -43,6 +44,7 @@ impl ClientsCa {
             return Err(format!("the clients CA expired on {}; renew its certificate", tls::day(self.expires)));
         }
 
+        // A broker takes a client's principal from the subject, so the certificate needs no host names.
         let request = Request {
             common_name: name,
             organization: None,

@@ -8,9 +8,10 @@ use tracing::info;
 use crate::kubernetes::text;
 use crate::status::{Failure, Outcome, Verdict};
 
-/// Adds the state of a connector that equals its resource. `old` is the resource's status.
-/// `outcome` collects the fields of the new status. Fails if Connect cannot be reached, or if the connector or one of
-/// its tasks has failed.
+/// Reads a connector's state from Connect after its KafkaConnector resource has been applied, and restarts what has
+/// failed if `autoRestart` allows that. `old` is the resource's status, and `outcome` collects the fields to change in
+/// it. Fails if Connect cannot be reached, or if the connector or one of its tasks has failed, even if that is
+/// restarted.
 pub(crate) async fn observe(
     connect: &ConnectClient,
     name: &str,
@@ -36,10 +37,11 @@ pub(crate) async fn observe(
         (Some(limit), Some(_)) if has_waited && limit.max_restarts.is_none_or(|max| count < max.into()) => {
             connect.restart_failed(name).await.map_err(|problem| Failure::of_cluster(&problem))?;
             info!("restarted the failed connector {name}");
+            // The format `.0` omits the fractions of a second.
             outcome.set("autoRestart", json!({ "count": count + 1, "lastRestartTimestamp": format!("{now:.0}") }));
         }
-        // The connector has run for a whole back-off, so the count starts again. A null removes the field from the
-        // status.
+        // Nothing has failed, and the back-off since the last restart is over, so the count starts again. A null
+        // removes the field from the status.
         (Some(_), None) if has_waited => outcome.set("autoRestart", Value::Null),
         // The old count stays: the back-off is not over, or the limit on restarts is reached.
         (Some(_), _) => {}

@@ -86,7 +86,9 @@ struct Term<'a> {
     metrics: &'a Metrics,
     /// The uid of the Lease, which stands for that of the namespace.
     lease_uid: String,
+    /// For each watched kind, the resources that have the cluster's label.
     collections: Vec<Collection<'a>>,
+    /// The resources as the watches have last reported them, and which of them are due for a worker.
     inventory: RefCell<Inventory>,
     /// Wakes the workers after a change of the inventory.
     changed: Notify,
@@ -128,15 +130,18 @@ impl Operator {
         metrics::serve(Arc::clone(&self.metrics), listener).await
     }
 
-    /// Competes for the Lease and reconciles, until `stop` completes.
+    /// Competes for the Lease and reconciles, until `stop` completes. The Lease is the Kubernetes object with which the
+    /// operator's replicas elect a leader.
     pub async fn run(mut self, stop: Pin<&mut dyn Future<Output = ()>>) {
         let mut lease = Lease::new(&self.api, &self.settings.lease);
         let has_unrecorded = Cell::new(false);
-        // Each round is one term. When `hold` returns, dropping `work` cancels all requests and discards the inventory.
+        // Each round is one term as the Lease's holder. When `hold` returns, dropping `work` cancels all requests and
+        // discards the inventory.
         let terms = async {
             loop {
                 has_unrecorded.set(false);
                 self.metrics.set_leader(false);
+                // This waits until this replica holds the Lease, and returns the time from which its term counts.
                 let acquired = lease.acquire(&self.metrics).await;
                 self.metrics.set_leader(true);
                 let work = reconcile(
@@ -150,12 +155,14 @@ impl Operator {
                 tokio::select! {
                     // After a pause of the process, the Lease is checked before any work continues.
                     biased;
+                    // `hold` renews the Lease, and returns when this replica must stop its work.
                     () = lease.hold(acquired) => {}
                     () = work => {}
                 }
             }
         };
-        // The term continues during this wait, so that the watched deletions are still recorded.
+        // A watched deletion is a resource's removal that a watch has reported. Until it is recorded in Kafka, only
+        // this process knows of it. So a stop waits for those records, and the term continues meanwhile.
         let stopped = async {
             stop.await;
             let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
@@ -168,6 +175,7 @@ impl Operator {
             () = stopped => {}
             () = terms => {}
         }
+        // This lets another replica take over without waiting for the Lease to expire.
         lease.release().await;
     }
 }
@@ -191,6 +199,7 @@ async fn reconcile(
     // The watches call this with each event.
     let report = |kind, event| {
         term.inventory.borrow_mut().apply(kind, event, tokio::time::Instant::now());
+        // The operator is ready once every watched kind has been listed.
         metrics.set_ready(term.collections.iter().all(|collection| term.inventory.borrow().is_listed(collection.kind)));
         term.notify();
     };

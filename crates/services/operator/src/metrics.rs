@@ -35,7 +35,7 @@ impl Metrics {
         self.is_ready.store(is_ready, Relaxed);
     }
 
-    /// Also resets the gauges, which describe only the present term.
+    /// Also clears the readiness, and resets the gauges, which describe only this replica's present term as leader.
     pub(crate) fn set_leader(&self, is_leader: bool) {
         self.registry.gauge("vltava_operator_leader", &[]).set(is_leader.into());
         self.set_ready(false);
@@ -70,6 +70,7 @@ impl Metrics {
     }
 }
 
+/// Starts the HTTP server for the metrics and Kubernetes' probes. It runs until the result is dropped.
 /// The server shares the operator's thread, so `/live` fails if that is stuck.
 pub(crate) async fn serve(metrics: Arc<Metrics>, listener: Listener) -> Result<Server, BindError> {
     type Shared = State<Arc<Metrics>>;

@@ -28,7 +28,7 @@ pub(crate) enum State {
     Managed,
     Paused,
     Unmanaged,
-    /// It has the finalizer of Strimzi's topic operator.
+    /// It has the finalizer of Strimzi's topic operator, which may still manage it.
     WithStrimzi,
     /// It has a `deletionTimestamp`. Writing its Secret now would create it again after its deletion.
     Deleting,
@@ -43,7 +43,8 @@ pub(crate) struct Resource {
     pub(crate) state: State,
     /// Whether the annotations allow a change of its object.
     pub(crate) is_managed: bool,
-    /// Whether a user or a connector stays when the resource is deleted. As with `vltava apply`, a pause keeps neither.
+    /// Whether a user or a connector stays when the resource is deleted. As with `vltava apply`, a pause alone does not
+    /// make it stay.
     pub(crate) is_released: bool,
     /// Whether its status shows that it has been applied. A resource that was created again has no status.
     pub(crate) was_applied: bool,
@@ -62,12 +63,14 @@ impl Resource {
     /// Derives the fields from the JSON of a resource. It accepts any JSON, so an invalid resource is known too.
     pub(crate) fn new(kind: Kind, resource: &Value) -> Resource {
         let metadata = &resource["metadata"];
+        // The annotations can pause a resource or mark it as unmanaged. `mode` is `None` if one of them is invalid.
         let mode = mode_of(&metadata["annotations"]);
         // A pause takes precedence in `mode`, and would hide that the resource is also unmanaged.
         let mode_without_pause = mode_of(&json!({ MANAGED: metadata["annotations"][MANAGED] }));
         let is_unmanaged = mode == Some(Mode::Unmanaged);
         let is_with_strimzi =
             metadata["finalizers"].as_array().is_some_and(|all| all.contains(&json!(STRIMZI_FINALIZER)));
+        // The first arm that applies wins. An invalid annotation gives `Managed`, but `is_managed` is then false.
         let state = match () {
             () if is_with_strimzi => State::WithStrimzi,
             () if !metadata["deletionTimestamp"].is_null() => State::Deleting,
@@ -77,8 +80,8 @@ impl Resource {
         };
 
         let name = text(&metadata["name"]);
-        // The status names the topic that the resource has managed so far. An edit of the spec cannot point it at
-        // another.
+        // The status names the topic that the resource has managed so far, and takes precedence, so that an edit of the
+        // spec cannot point the resource at another topic. An unmanaged resource is not bound to that topic.
         let applied_topic = resource["status"]["topicName"].as_str().filter(|_| !is_unmanaged);
         let object = match kind {
             Kind::Topic => applied_topic.or(resource["spec"]["topicName"].as_str()).unwrap_or(name),
@@ -87,7 +90,8 @@ impl Resource {
         let created = text(&metadata["creationTimestamp"]).parse().map_or(0, jiff::Timestamp::as_second);
 
         let mut kept = without_bookkeeping(kind, resource);
-        // The status is added after the hash, so that the operator's own status updates do not count as changes.
+        // The status is added after the hash, so that the operator's own status updates do not count as changes. The
+        // state is hashed too, because `kept` lacks the finalizers and the deletion time.
         let mut hasher = DefaultHasher::new();
         (kept.to_string(), state as u8).hash(&mut hasher);
         kept["status"] = resource["status"].clone();

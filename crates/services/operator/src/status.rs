@@ -1,4 +1,5 @@
-//! The outcome of a task, and the `status` that reports it in Strimzi's format.
+//! The outcome of reconciling a Kubernetes resource, and the `status` that reports it in the format of Strimzi, the
+//! Kafka operator whose resources Vltava's operator reads.
 
 use manifests::{Kind, Problem};
 use serde_json::{Map, Value, json};
@@ -59,17 +60,18 @@ impl Outcome {
         self.fields.insert(field.to_owned(), value.into());
     }
 
-    /// The new status of a resource. It equals the old one if the outcome is the same.
+    /// The new `status` of a Kubernetes resource of this kind. It equals the old one if the outcome is the same.
     pub(crate) fn status(&self, kind: Kind, resource: &Value, now: jiff::Timestamp) -> Value {
         let old = &resource["status"];
-        // Fields that this outcome does not set keep their values, except `replicasChange`, which describes only a move
-        // in progress.
+        // Fields that this outcome does not set keep their values, except `replicasChange`, which is present only while
+        // a topic's replication factor is being changed.
         let mut status = old.as_object().cloned().unwrap_or_default();
         status.remove("replicasChange");
         status.extend(self.fields.clone());
         status.retain(|_, value| !value.is_null());
 
-        // A condition keeps its `lastTransitionTime` for as long as its type and its status stay the same.
+        // A condition keeps its `lastTransitionTime` for as long as its type and its status stay the same. A new time
+        // has whole seconds (`.0`).
         let mut conditions = self.conditions(kind);
         for condition in &mut conditions {
             let is_same = |other: &&Value| other["type"] == condition["type"] && other["status"] == condition["status"];
@@ -78,6 +80,7 @@ impl Outcome {
             condition["lastTransitionTime"] = since.map_or_else(|| format!("{now:.0}"), str::to_owned).into();
         }
         status.insert("conditions".to_owned(), conditions.into());
+        // This tells clients which version of the resource's `spec` the status describes.
         status.insert("observedGeneration".to_owned(), resource["metadata"]["generation"].clone());
         status.into()
     }

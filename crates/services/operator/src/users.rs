@@ -77,7 +77,9 @@ impl<'a> Secrets<'a> {
         Ok(Draft { name, existing, password: Some(password) })
     }
 
-    /// Brings the Secret of an accepted user up to date.
+    /// Brings the Kubernetes Secret of a user that the plan has accepted up to date. `resource` is its `KafkaUser`
+    /// object, and `user` the parsed form of that. `outcome` collects the fields and the warnings for the resource's
+    /// status.
     pub(crate) async fn write(
         &mut self,
         draft: Draft,
@@ -92,11 +94,16 @@ impl<'a> Secrets<'a> {
             Some(Authentication::Scram) => _ = secret.ensure_password(password)?,
             Some(Authentication::Tls) => {
                 let ca = self.clients_ca().await?;
+                // This issues a certificate if the Secret has none, its CA has changed, or it expires soon. It returns
+                // a warning if a valid certificate will stop working.
                 outcome.warnings.extend(secret.ensure_certificate(user, ca.as_ref(), crate::now().as_second())?);
             }
-            // The operator writes no credentials for these users, and removes those that it wrote earlier.
+            // A `TlsExternal` user gets its certificate from elsewhere, and `None` has no authentication. The operator
+            // writes no credentials for them, and removes those that it wrote earlier.
             Some(Authentication::TlsExternal) | None => {
                 if let Some(existing) = &existing {
+                    // This leaves a Secret alone unless its owner reference or the resource's status ties it to the
+                    // resource.
                     secret.remove_credentials(resource);
                     self.update(&name, existing, secret.secret).await?;
                 }
@@ -105,9 +112,11 @@ impl<'a> Secrets<'a> {
                 return Ok(());
             }
         }
+        // This sets the labels, the annotations and the owner reference, unless the Secret belongs to something else.
         secret.ensure_metadata(user, resource);
 
-        // Both requests fail if the Secret has changed since it was read.
+        // Both requests fail if the Secret has changed since it was read: an update carries the `resourceVersion` that
+        // was read, and a creation conflicts with a Secret that has appeared.
         if let Some(existing) = &existing {
             self.update(&name, existing, secret.secret).await?;
         } else {

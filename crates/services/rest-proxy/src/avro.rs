@@ -1,5 +1,6 @@
 //! Avro's own JSON encoding, which Confluent's proxy uses: unions are `{"type": value}`, and logical types appear as
-//! their underlying types. The codec in `formats` prefers readable values, so it would take some bytes for digits.
+//! their underlying types. The codec in `formats` cannot be used: it prefers readable values, so it would take the raw
+//! bytes of some decimals for their digits.
 //!
 //! The scanner reads JSON without building a tree. Its `open` consumes an opening bracket and its `more` a comma or the
 //! closing bracket, and both return whether an item follows. `skip` consumes a value and returns its text.
@@ -122,8 +123,8 @@ impl Encoder<'_> {
         }
     }
 
-    /// Members are encoded as they come while they are in the schema's order. Avro's own decoder ignores unknown ones,
-    /// which stores the default in place of a misspelled field.
+    /// Encodes an object as a record. Members are encoded as they come while they are in the schema's order. An unknown
+    /// one is rejected. Avro's own decoder ignores it, and so stores the default in place of a misspelled field.
     fn record(&mut self, record: &Record, input: &mut Scanner<'_>) -> Done {
         // `next` is the index of the first field that is not encoded yet. `deferred` has the text of the members that
         // came out of order.
@@ -133,6 +134,7 @@ impl Encoder<'_> {
         while more {
             let name = input.name().map_err(syntax)?;
             if let Some(field) = record.fields.get(next).filter(|field| field.name == name) {
+                // `within` puts the name in front of the error's path.
                 self.value(field.node, input).map_err(|error| error.within(&field.name))?;
                 next += 1;
             } else if deferred.insert(name.clone(), input.skip().map_err(syntax)?).is_some() {
@@ -216,6 +218,7 @@ impl Printer<'_> {
         }
         match &self.schema.node(id).kind {
             Kind::Union(branches) => {
+                // `branch` reads the union's index from the payload, and returns the type that it selects.
                 let branch = self.reader.branch(branches)?;
                 let node = self.schema.node(branch);
                 // A union's null is printed bare, and any other branch as `{"TYPE": value}`.
@@ -245,6 +248,7 @@ impl Printer<'_> {
             Kind::Enum(enumeration) => write_utf8_string(self.out, self.reader.symbol(enumeration)?),
             Kind::Bytes => print_bytes(self.reader.bytes()?, self.out),
             Kind::Fixed(fixed) => print_bytes(self.reader.fixed(fixed.size)?, self.out),
+            // Only the type `null` is left, which takes no bytes in the payload.
             _ => self.out.extend_from_slice(b"null"),
         }
         Ok(())

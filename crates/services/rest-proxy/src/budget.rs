@@ -14,7 +14,8 @@ use bytes::Bytes;
 use crate::error::{Code, Result};
 use crate::monitor::Monitor;
 
-/// With the default limits, every connection can hold this much of the last quarter.
+/// A request of at most this size is small. With the default limits, every connection can hold this much of the last
+/// quarter.
 const SMALL_BYTES: usize = 16 << 10;
 /// How often a stream tries again while the budget is full.
 pub(crate) const BUDGET_RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -27,6 +28,7 @@ pub(crate) struct Budget {
     reading: AtomicUsize,
     /// Records that readers have fetched before their callers take them.
     prefetched: AtomicUsize,
+    /// Reports to the operator that the limit is reached.
     monitor: Arc<Monitor>,
 }
 
@@ -104,7 +106,8 @@ impl Charge {
         if self.is_reader { &self.budget.reading } else { &self.budget.writing }
     }
 
-    /// Fails with 429 if the budget is full, and with 413 if it could never hold the request.
+    /// Adds `bytes` to the charge. Fails with HTTP status 429 if the budget is full, and with 413 if it could never
+    /// hold the request.
     pub(crate) fn grow(&mut self, bytes: usize) -> Result<()> {
         let budget = &self.budget;
         let total = self.bytes + bytes;
@@ -113,7 +116,7 @@ impl Charge {
             return Err(Code::TooLarge.with(format_args!("the request needs more than {limit} bytes (memory.bytes)")));
         }
 
-        // `own_kind` is the present value of this charge's counter: the bytes of all readers, or of all writers.
+        // `own_kind` is the present value of this charge's counter, `reading` or `writing`, which includes this charge.
         let fits = |own_kind: usize| match self.is_reader {
             // A reader's own charge does not count against the half, so that a record of any size can be read.
             true => {

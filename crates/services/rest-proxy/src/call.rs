@@ -26,7 +26,8 @@ const MAX_NAME_BYTES: usize = 249;
 
 pub(crate) struct Call {
     pub(crate) shared: Arc<Shared>,
-    /// Taken before authentication, which can be slow. A request cannot confirm a response that was made after this.
+    /// Taken before authentication, which can be slow. A consumer instance's request confirms that an earlier response
+    /// has arrived, but not one that was made after this time.
     pub(crate) arrived_at: Instant,
     /// The authenticated caller, and the identity with which its requests reach the brokers.
     pub(crate) who: Who,
@@ -82,13 +83,14 @@ impl Call {
         }
     }
 
-    /// The body, unless it is empty or `null`.
+    /// Parses the body as a JSON object. `None` if it is empty or `null`.
     pub(crate) fn optional_json<'a, T: Deserialize<'a>>(&'a self) -> Result<Option<T>> {
         if self.body.trim_ascii().is_empty() {
             return Ok(None);
         }
         self.require_json()?;
-        // This pass checks the syntax and the depth before serde sees the text.
+        // This pass checks the syntax and the depth of nesting before serde sees the text. `skip` returns the text of
+        // one value, and `finish` rejects anything after it.
         let mut scanner = json::scanner(json::utf8(&self.body)?);
         let text = scanner.skip()?;
         scanner.finish()?;
@@ -108,6 +110,7 @@ impl Call {
     /// Applies `api.endpoints.*` to a route whose name ends with a format.
     pub(crate) fn require_endpoint(&self, format: Format) -> Result<()> {
         let endpoints = &self.shared.config.endpoints;
+        // The lists are the allowlist and the blocklist. `FORMAT` is the placeholder in the route's name.
         match !endpoints.has_lists() || endpoints.lists_allow(&self.endpoint.replace("FORMAT", format.endpoint())) {
             true => Ok(()),
             false => Err(blocked(&self.parts.method)),
@@ -122,6 +125,7 @@ impl Call {
             (Some(url), ..) => url.clone(),
             (None, Some(host), _) => Listener { host: host.clone(), ..listener.clone() }.url(),
             (None, None, Some(host)) => format!("http{}://{host}", if listener.is_https { "s" } else { "" }),
+            // Without a `Host` header, this is the URL under which other proxies reach this one.
             (None, None, None) => config.peer_url(listener),
         }
     }

@@ -20,7 +20,7 @@ use crate::shared::Shared;
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often a stream authenticates its caller again. `access` caches the result, so this is cheap.
 const VERIFY_INTERVAL: Duration = Duration::from_secs(1);
-/// A full set of known topics is emptied.
+/// The limit of `Clients::known_topics`, at which that map is cleared.
 const MAX_KNOWN_TOPICS: usize = 10_000;
 
 /// The identity with which a caller's requests reach the cluster.
@@ -110,6 +110,8 @@ impl Clients {
         let mut admin = AdminConfig::new(config.client.clone());
         let mut producer = config.producer.clone();
         let mut consumer = config.consumer.clone();
+        // The registry client gets the caller's password or token only if the proxy has a registry URL and no
+        // credentials of its own for it.
         let registry = config.registry_for(who.map_or(Credentials::Anonymous, |who| who.caller.credentials()));
         if let Some(who) = who {
             let client: Option<ClientConfig> = config.http.client_of(who.caller.credentials());
@@ -192,7 +194,8 @@ impl Shared {
         // Only a caller that acts as itself has its own clients. The others share the key `None`.
         let who = who.filter(|who| who.acting == Acting::Own);
         let key = match who.map(Who::authorization) {
-            // Such a caller lacks its header only in a forwarded request. It must not fall back to the proxy's clients.
+            // Such a caller lacks its header only in a request that another proxy has passed on. It must not fall back
+            // to the proxy's clients, which have other permissions.
             Some(None) => return Err(Code::Forbidden.with("a forwarded request cannot use the cluster")),
             key => key.flatten().cloned(),
         };

@@ -145,6 +145,8 @@ impl Endpoints {
 
     /// A warning for each entry that matches nothing. It is no error, because Confluent has further endpoints.
     fn warnings(&self) -> Vec<String> {
+        // `FORMAT` in a route's name stands for each embedded format. `Format::V2` lacks `String`, which has no v2
+        // media type.
         let formats = Format::V2.into_iter().chain([Format::String]);
         let known: BTreeSet<String> = formats
             .flat_map(|format| ROUTES.iter().map(move |route| route.name.replace("FORMAT", format.endpoint())))
@@ -187,7 +189,8 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
         }
     }
 
-    // These three start with `consumer.`, so they must be taken before that prefix goes to the Kafka consumer.
+    // The three `consumer.` keys are the proxy's own, so they must be taken before the rest with that prefix goes to
+    // the Kafka consumer. The second argument of `number` is the minimum.
     let read_timeout = keys.duration("consumer.request.timeout.ms")?;
     let max_read_bytes = keys.number("consumer.request.max.bytes", 1)?;
     let instance_timeout = keys.duration("consumer.instance.timeout.ms")?;
@@ -200,12 +203,12 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
     common.extend(keys.with_prefix("client."));
     let client = keys.client("client.", &common, &[], AdminConfig::from_properties)?.client;
 
-    // The producer may buffer as much as the whole memory budget.
+    // `memory.bytes` is the proxy's memory budget, and the producer may buffer as much as all of it.
     let buffer = memory_bytes.min(i32::MAX as usize).to_string();
     let defaults = [("linger.ms", "1"), ("batch.size", "65536"), ("max.block.ms", "5000"), ("buffer.memory", &buffer)];
     let producer = keys.client("producer.", &common, &defaults, ProducerConfig::from_properties)?;
 
-    // A few responses must fit into one reader's part of the budget.
+    // All readers share the budget, and a few Fetch responses must fit into the part of one.
     let fetch_bytes = (memory_bytes / 64).min(1 << 20).to_string();
     // `group.id` is a placeholder: each consumer gets its own group, or none.
     // A mistyped name in a subscription must not create a topic.
@@ -217,7 +220,8 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
 
     let default_listener = KEYS.row("listeners").default_text().unwrap_or_default();
     let mut http = HttpSettings::from_properties(Service::Proxy, properties, default_listener, &client)?;
-    // If these clients have connection settings of their own, the checks of the login cover them too.
+    // The configuration check tests the service's login to the cluster. If these clients have connection settings of
+    // their own, it tests theirs too.
     http.include_client(properties, "producer.", &producer.client);
     http.include_client(properties, "consumer.", &consumer.client);
 
@@ -250,7 +254,8 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
         queue_timeout: keys.duration("queue.idle.timeout.ms")?,
         max_callers: keys.number("callers.max", 1)?,
         caller_timeout: keys.duration("callers.idle.timeout.ms")?,
-        // An empty value disables forwarding, so it must be taken before `text` replaces it with the default.
+        // An empty value disables the forwarding of requests to other proxies, so it must be taken before `text`
+        // replaces it with the default.
         peer_group: keys.unread.remove("peer.group.id").or_else(|| keys.text("peer.group.id")).unwrap_or_default(),
         peer_secret: keys.text("peer.secret").map(|secret| hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes())),
         peer_url: keys.peer_url()?,
@@ -258,7 +263,8 @@ fn read(properties: &Properties) -> Result<(ProxyConfig, Vec<String>), ConfigErr
 
     let advertised_host = config.advertised_url.as_deref().and_then(|url| reqwest::Url::parse(url).ok());
     let advertised_host = advertised_host.and_then(|url| url.host_str().map(str::to_owned));
-    // A load balancer on this machine may send any name. `dispatch` checks the requests of browsers.
+    // The server must not check the `Host` header, because a load balancer on this machine may send any name. The
+    // proxy's `dispatch` checks it for the requests of browsers.
     config.http.server.leaves_host_to_service = true;
     config.http.server.allowed_hosts.extend(advertised_host.into_iter().chain(config.host_name.clone()));
 

@@ -1,6 +1,7 @@
 //! From a request to its handler: the route, the caller, and the body within its limits.
 //!
-//! A peer is another proxy, and an instance is a consumer of API v2.
+//! A peer is another proxy, and an instance is a consumer of API v2. A job is a record that a share group has locked
+//! for a caller, and its receipt is the text with which the caller acknowledges it.
 
 use std::sync::Arc;
 
@@ -112,16 +113,19 @@ async fn start(
     body: &mut Body,
 ) -> Result<Pending> {
     let endpoints = &shared.config.endpoints;
+    // Only the endpoints of the APIs v2 and v3 have such names, and the configuration can disable them.
     if route.name.starts_with("api.") {
         if !endpoints.has_api_of(route.name) {
             return Err(Code::NotFound.with("the proxy's configuration disables this API"));
         }
-        // The handler of a name with a format checks it when it knows the format.
+        // The lists are the configured allowlist and blocklist of endpoint names. `FORMAT` in a name stands for the
+        // records' format, so the handler checks such a name once it knows the format.
         if endpoints.has_lists() && !route.name.ends_with("FORMAT") && !endpoints.lists_allow(route.name) {
             return Err(blocked(&parts.method));
         }
     }
 
+    // A public route has constant JSON, and needs no authentication.
     if let Handler::Public(text) = route.handler {
         return Ok(Box::pin(std::future::ready(Ok(response(StatusCode::OK, JSON, text())))));
     }
@@ -138,6 +142,7 @@ async fn start(
         http_server::check_host_of_page(&parts.headers, server)?;
     }
 
+    // A peer that forwards a request names the original caller in this header.
     let forwarded = parts.headers.get(FORWARDED);
     let is_forwarded = forwarded.is_some();
     // `Held` marks the routes for an instance or a job that one proxy holds.
@@ -186,7 +191,7 @@ async fn start(
         let read = tokio::time::timeout(timeout, read_body(body, max_bytes, &mut call.charge)).await;
         call.body =
             read.map_err(|_| Code::TooSlow.with("the request body did not arrive within http.idle.timeout.ms"))??;
-        // A chunked body does not report its end, even when it has been read.
+        // A chunked body does not report its end, even when it has been read, so `respond` would take it for unread.
         *body = Body::empty();
     }
     Ok(handler(call))
@@ -210,8 +215,8 @@ fn check_query(route: &Route, query: &str) -> Result<()> {
 /// Rejects a request that a page of another origin has made without CORS. An image or a link on another site makes a
 /// browser send a GET without `Origin`, and a read moves an instance on.
 ///
-/// Browsers send `Sec-Fetch-Site` only to https and localhost. Elsewhere, they show by two headers that a page cannot
-/// remove, and a read must then come from a page of this host.
+/// Browsers send `Sec-Fetch-Site` only to https and localhost. Elsewhere, a browser is recognized by `User-Agent` and
+/// `Accept-Language`, which a page cannot remove, and its read must then come from a page of this host.
 fn check_fetch_site(route: &Route, parts: &Parts) -> Result<()> {
     let text = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok());
     let is_foreign = match text("sec-fetch-site") {

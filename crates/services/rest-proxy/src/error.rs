@@ -164,16 +164,20 @@ impl From<ConsumerError> for Error {
 }
 
 impl From<&SendError> for Error {
+    /// Converts the failure to produce one record. If the caller may retry a record that a broker may have stored, the
+    /// message warns of a duplicate.
     fn from(error: &SendError) -> Error {
         let code = match error {
             SendError::Metadata { error, .. } | SendError::Request { error, .. } => of_request(error),
             // The producer's buffer is full, so the caller gets 429 and can retry.
             SendError::BufferFull(_) => Code::AtLimit,
             SendError::NoPartition(_) => Code::NoPartition,
+            // The record is not at fault if its producer was closed, so the caller can send it again.
             SendError::Closed => Code::Retriable,
             _ => error.code().map_or(Code::Failed, of_code),
         };
-        // With these errors the record may have reached a broker.
+        // With these errors the record may have reached a broker. A retriable `Refused` means that the producer's
+        // retries are exhausted, and an error such as REQUEST_TIMED_OUT can follow the append.
         let was_sent = matches!(
             error,
             SendError::TimedOut { .. } | SendError::Request { .. } | SendError::Refused { .. } | SendError::Closed

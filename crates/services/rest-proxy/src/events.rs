@@ -52,6 +52,7 @@ struct Stream {
 
 /// Starts a stream from the client's last event id, or else from the position in `from`.
 pub(crate) async fn follow(call: Call) -> Result<Response> {
+    // The route's first parameter is the topic's name.
     let topic = call.parameter(0);
     check_topic(topic)?;
     // The brokers would reject only the fetch, and a browser reconnects for ever unless the status is an error. So the
@@ -62,8 +63,9 @@ pub(crate) async fn follow(call: Call) -> Result<Response> {
     let only_partition: Option<i32> = call.query.number("partition")?;
     let last_id = call.header(LAST_EVENT_ID).or(call.query.get("last_event_id")).filter(|id| !id.is_empty());
     let (mut next, last_tag) = last_id.map(parse_id).transpose()?.unwrap_or_default();
+    // `start` applies only to partitions without an offset in `next`. With an id, such a partition was added after that
+    // id, so it is read from its beginning.
     let start = match call.query.get("from").unwrap_or("latest") {
-        // A partition that the id does not name was added after it.
         "latest" if last_id.is_none() => OffsetSpec::Latest,
         "latest" | "earliest" => OffsetSpec::Earliest,
         _ => return Err(Code::Invalid.with("`from` is latest or earliest")),
@@ -71,6 +73,7 @@ pub(crate) async fn follow(call: Call) -> Result<Response> {
 
     let slot = call.shared.event_streams.clone().try_acquire_owned();
     let slot = slot.map_err(|_| call.shared.monitor.at_limit("event.streams.max"))?;
+    // This fails with 429 if the proxy's memory budget is too low for a large response.
     call.shared.budget.check()?;
 
     let clients = call.clients()?;
@@ -115,6 +118,8 @@ pub(crate) async fn follow(call: Call) -> Result<Response> {
     stream.write_id(&mut first);
     first.push(b'\n');
 
+    // The task below fills this channel, and the response's body empties it. The task ends when the proxy stops, when
+    // the client disconnects, or after an error.
     let (sender, mut receiver) = mpsc::channel(1);
     // The new channel has free capacity.
     let _ = sender.try_send(Bytes::from(first));
@@ -148,6 +153,7 @@ fn event_stream(body: Body) -> Response {
 pub(crate) fn refuse(error: Error, request: &HeaderMap) -> Response {
     let is_browser = request.get(header::ACCEPT).is_some_and(|accepted| accepted == MEDIA_TYPE);
     let is_server_error = HttpError::new(error.code, "").status().is_server_error();
+    // `AtLimit` has the status 429, which any client but a browser gets as it is.
     if !(is_server_error || (is_browser && error.is(Code::AtLimit))) {
         return error.into_response();
     }
@@ -232,6 +238,7 @@ impl Stream {
                 biased;
                 result = &mut event => return result,
                 // The next round charges a fetch that has arrived, or drops records that have become too old.
+                // `receive_fetch` returns false at once if no fetch is in flight, which disables its branch.
                 true = self.consumer.receive_fetch() => {}
                 () = self.prefetch.expired() => {}
             }
@@ -277,7 +284,8 @@ impl Stream {
             self.wait_for(tokio::time::sleep(BUDGET_RETRY_PAUSE)).await;
         }
 
-        // A stream outlives its request's checks, and the token may have expired or the ACL may be gone.
+        // A stream outlives its request's checks, and the token may have expired or the ACL may be gone. `who.require`
+        // checks the ACL only if the proxy fetches on the caller's behalf, so that the brokers cannot check it.
         self.call.who.verify_again(&self.call.shared).await?;
         self.call.who.require(Operation::Read, Resource::topic(self.call.parameter(0)))?;
 
@@ -295,6 +303,7 @@ impl Stream {
                 break;
             }
         }
+        // `hold` charges the chunk to the memory budget until the server has written it.
         Ok(self.call.shared.budget.reader_charge().hold(out))
     }
 

@@ -129,6 +129,7 @@ impl Printer {
         write_utf8_string(out, &error.message);
     }
 
+    /// Appends the opening brace and the record's members. After an error, `out` has a part of them.
     async fn print_members(&self, record: &ConsumerRecord, out: &mut Vec<u8>) -> Result<()> {
         out.extend_from_slice(b"{\"topic\":");
         write_utf8_string(out, &record.partition.topic);
@@ -149,7 +150,8 @@ impl Printer {
                         .rfind(|found| found.key == header)
                         .and_then(|found| found.value.as_deref());
                     let printed = print_with_schema(schemas, bytes, header, out).await;
-                    // A registry that is down or denies access is not the record's fault, and has its own code.
+                    // `registry_failure` returns a code if the registry is down or denies access, which is not the
+                    // record's fault. Any other error makes the record undecodable.
                     printed.map_err(|error| registry_failure(&error).unwrap_or(Code::Undecodable).with(error))?;
                 }
             }
@@ -179,6 +181,7 @@ fn print_plain(format: Format, bytes: &[u8], out: &mut Vec<u8>) -> Result<()> {
         Format::Json | Format::Schema(_) => {
             let text = text()?;
             // The stored text is checked to be one JSON value, because it is copied into the response.
+            // `with_lone_surrogates` also accepts a string with half of a surrogate pair.
             let value = json::with_lone_surrogates(text, |syntax| {
                 let mut scanner = Scanner::new(text, syntax, MAX_STORED_DEPTH);
                 let value = scanner.skip().and_then(|value| scanner.finish().map(|()| value));

@@ -31,11 +31,11 @@ pub(crate) fn utf8(bytes: &[u8]) -> Result<&str> {
     Ok(text.strip_prefix('\u{feff}').unwrap_or(text))
 }
 
-/// Appends valid JSON text without spaces. Strings get the escapes that Confluent's proxy writes, so that a key has
-/// the same bytes and partition with both.
+/// Appends `text`, which must be valid JSON, without the white space between its tokens. Strings get the escapes that
+/// Confluent's proxy writes, so that a key has the same bytes and partition with both proxies.
 pub(crate) fn compact(text: &str, out: &mut Vec<u8>) -> Result<()> {
-    // Only white space, an escape, or a four-byte character, which starts at 0xF0, can make the output differ from the
-    // text.
+    // Only white space, an escape, or a character above U+FFFF can make the output differ from the text. Such a
+    // character starts with a byte from 0xF0 on, and is written as an escaped surrogate pair.
     let is_special = |byte: &u8| (*byte <= b' ') | (*byte == b'\\') | (*byte >= 0xF0);
     let mut rest = text;
     // A fold has no early exit, so the compiler checks many bytes at once.
@@ -46,8 +46,8 @@ pub(crate) fn compact(text: &str, out: &mut Vec<u8>) -> Result<()> {
             let mut string = scanner(&rest[quote..]);
             match string.string() {
                 Ok(content) => write_string(out, &content),
-                // The string has half of a surrogate pair, and is copied as it is. A string needs no depth, hence the
-                // 0.
+                // The string has half of a surrogate pair, which only the lenient syntax accepts, and is copied as it
+                // is. The 0 is the nesting limit, which a string does not need.
                 Err(_) => {
                     string = Scanner::new(&rest[quote..], Syntax::Lenient, 0);
                     out.extend_from_slice(string.skip()?.as_bytes());

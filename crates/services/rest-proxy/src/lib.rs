@@ -54,7 +54,7 @@ use tokio_util::sync::DropGuard;
 pub use config::ProxyConfig;
 use shared::Shared;
 
-/// How long instances and queues get to commit and to leave their groups.
+/// How long consumer instances and queues get to commit and to leave their groups.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A proxy cannot start.
@@ -79,6 +79,7 @@ pub struct Proxy {
 impl Proxy {
     /// Opens the listeners. The proxy connects to the cluster for its first request.
     pub async fn start(config: ProxyConfig) -> Result<Proxy, StartError> {
+        // `access` authenticates the requests, if authentication is configured.
         let access = config.http.access()?;
         let bound = Server::bind(config.http.server.clone()).await?;
         let shared = Arc::new(Shared::new(config, bound.listeners(), access.clone()));
@@ -100,13 +101,15 @@ impl Proxy {
 
     /// Completes the running requests, closes the instances and queues, and stops.
     pub async fn stop(self) {
+        // The event streams, consumer instances and queues watch this token, and begin to finish.
         self.shared.stopping.cancel();
         self.server.stop().await;
-        // `wait` returns only for a closed tracker.
+        // The tracker has the tasks that must still finish. `wait` returns only for a closed tracker.
         self.shared.tasks.close();
         // After the timeout, the groups notice the missing members by themselves.
         let _ = tokio::time::timeout(STOP_TIMEOUT, self.shared.tasks.wait()).await;
-        // The reporter may still have denied changes to send to the cluster's history.
+        // The reporter sends the changes that the proxy has denied to the cluster's history of changes, and may have
+        // some left. It exists only after the first denial.
         if let Some(reporter) = self.shared.reporter.get() {
             reporter.flush().await;
         }

@@ -82,8 +82,9 @@ impl Login {
         }))
     }
 
-    /// Takes the credentials of a request, unless it has valid ones that last longer. It fails with 401 if its own are
-    /// no longer valid and the request has the other kind, because a client cannot change its mechanism.
+    /// Replaces the consumer's credentials with those of a request, unless the present ones are valid and last longer.
+    /// A client cannot change between a password and a token. So if the request has the other kind, the present ones
+    /// stay, and the call fails with 401 if they are no longer valid.
     pub(crate) async fn renew(&self, shared: &Shared, who: &Who) -> Result<()> {
         let (Some(own), Some(presented)) = (&self.0, Presented::of(who)) else { return Ok(()) };
         // `planted` is a deliberate bug that only tests turn on.
@@ -93,14 +94,15 @@ impl Login {
 
         let (current, expires_at_ms) = own.source.lock().clone();
         let is_same_kind = presented.is_token == own.is_token;
-        // The request's credentials are of no use, or end earlier. They matter only if the present ones are no longer
-        // valid.
+        // The request's credentials are of the other kind, or expire earlier. They matter only if the present ones are
+        // no longer valid, which `authenticate` checks as for a new request.
         if !is_same_kind || presented.expires_at_ms < expires_at_ms {
             match shared.access.authenticate(current.credentials()).await {
                 // The present ones are invalid, so those of the request replace them below.
                 Err(error) if error.code == 401 && is_same_kind => {}
                 Err(error) if error.code == 401 => return Err(Code::Unauthenticated.with(error)),
-                // The present ones are valid, or cannot be checked now, so they stay.
+                // The present ones are valid, or cannot be checked now, so they stay. If a broker has rejected them,
+                // the client tries them again.
                 Ok(_) | Err(_) => {
                     own.retry();
                     return Ok(());
@@ -109,7 +111,8 @@ impl Login {
         }
 
         let mut source = own.source.lock();
-        // Another request may have brought a newer token in the meantime.
+        // The lock was not held since the first read. If the expiry has changed, another request has replaced the
+        // credentials, and they stay if they last longer than these. `renew_token` also replaces a password.
         if source.1 == expires_at_ms || presented.expires_at_ms >= source.1 {
             own.secret.renew_token(&presented.text.into());
             *source = (who.caller.clone(), presented.expires_at_ms);

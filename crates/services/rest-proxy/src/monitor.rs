@@ -52,7 +52,7 @@ pub(crate) struct Monitor {
     /// By key, with the time of the last occurrence. It is `Some` while the task runs that reports them.
     seen: Mutex<Option<BTreeMap<&'static str, (Condition, Instant)>>>,
     client: ClientConfig,
-    /// Under which name the broker files the conditions: the group of the proxies.
+    /// The name under which the broker stores the conditions: that of the proxies' group.
     owner: Owner,
     /// Cancelled when the proxy is dropped.
     ended: CancellationToken,
@@ -91,7 +91,8 @@ impl Monitor {
         seen.get_or_insert_default().insert(key, (condition, Instant::now()));
     }
 
-    /// Runs only while there are conditions, so that an idle proxy has no connection.
+    /// Keeps `conditions` equal to the recent entries of `seen`, and sends them to a broker every `REPORT_INTERVAL`.
+    /// It runs only while there are conditions, so that an idle proxy has no connection.
     async fn report(self: Arc<Self>) {
         let reporting = async {
             match Admin::new(AdminConfig::new(self.client.clone())) {

@@ -162,7 +162,7 @@ pub(crate) fn describe(routes: &[Route]) -> Value {
 }
 
 /// Describes one route from its signature, which reads `?parameter:type ... Body -> status Body, ...`. `Body?` is an
-/// optional request body.
+/// optional request body, and a status may have no body. `?AclFilter` stands for the query parameters of `ACL_FILTER`.
 fn operation(route: &Route, schemas: &mut Schemas) -> Value {
     let signature = route.signature.replace("?AclFilter", ACL_FILTER);
     let (input, output) = signature.split_once("->").unwrap_or_default();
@@ -192,7 +192,8 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
             operation["responses"][status]["content"] = content(route, kind, is_request, schemas);
         }
     }
-    // Only an instance's read returns these records, and it has the cursor header.
+    // Only a read from a consumer instance returns these records. Its response has a cursor, which the client sends
+    // with its next request to confirm that it has received the records.
     if output.contains("[ConsumedRecord]") {
         let description = "The value of `cursor` for the next read or commit. Only it confirms this response exactly.";
         operation["responses"]["200"]["headers"]["Vltava-Cursor"] =
@@ -205,6 +206,7 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
         error = json!({"anyOf": [error, schemas.of("ProduceResponse")]});
     }
     let description = "An error. The first three digits of its code are the status.";
+    // `default` covers every other status. `V2` is the media type of Confluent's REST API v2.
     operation["responses"]["default"] =
         json!({"description": description, "content": {JSON: {"schema": error}, V2: {"schema": error}}});
     // An empty list means that the route needs no authentication.

@@ -262,13 +262,15 @@ impl Shared {
 }
 
 /// Keeps this proxy in the group until `leaving` is cancelled, and then leaves it.
+/// That happens when the proxy has no instance or queue left, or stops. `client_id` has its signed id and URL.
 async fn stay_in_group(shared: Arc<Shared>, client_id: String, leaving: CancellationToken) {
     let mut client = shared.config.client.clone();
     client.client_id = client_id;
-    // The same settings have already made other clients.
+    // This does not fail, because other clients have been created from the same settings.
     let Ok(link) = CoordinatorLink::new(client, shared.config.peer_group.as_str()) else { return };
     let member = link.classic_member(PROTOCOL, shared.config.consumer.session_timeout, REBALANCE_TIMEOUT);
     let staying = async {
+        // The sum of the pauses since the last successful join.
         let mut failing_for = Duration::ZERO;
         loop {
             let pause = match one_generation(&member, &mut failing_for).await {
@@ -277,6 +279,7 @@ async fn stay_in_group(shared: Arc<Shared>, client_id: String, leaving: Cancella
                 // Retriable errors raise no condition until they have lasted for a while.
                 Err(MemberError::Retriable(_)) if failing_for < REBALANCE_TIMEOUT => RETRY_PAUSE,
                 Err(error) => {
+                    // This raises the condition `proxy-failing`, which reports the error to operators.
                     shared.monitor.failing("find other proxies", format_args!("{}: {error}", shared.config.peer_group));
                     HEARTBEAT_INTERVAL
                 }
@@ -286,7 +289,7 @@ async fn stay_in_group(shared: Arc<Shared>, client_id: String, leaving: Cancella
         }
     };
     leaving.run_until_cancelled(staying).await;
-    // After a failure, the session timeout removes the member.
+    // If this request fails, the session timeout removes the member.
     let _ = timeout(HEARTBEAT_INTERVAL, member.leave("the proxy is idle")).await;
 }
 

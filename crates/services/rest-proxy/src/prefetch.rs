@@ -1,4 +1,4 @@
-//! Records that an instance or an event stream has fetched before its caller takes them.
+//! Records that a reader (a consumer instance or an event stream) has fetched before its HTTP caller takes them.
 //!
 //! They only save a fetch. So a reader keeps them for a short time and within the budget, and otherwise drops them and
 //! fetches them again later.
@@ -44,10 +44,11 @@ impl Prefetch {
         self.has_dropped
     }
 
-    /// Charges the consumer's buffers and the polled `records`, or else drops both.
+    /// Counts the consumer's buffers and the polled `records` against the proxy's memory budget, or else drops both.
     pub(crate) fn charge_or_drop(&mut self, consumer: &mut Consumer, records: &mut VecDeque<ConsumerRecord>) {
         let held = consumer.buffered_bytes() + records.iter().map(memory).sum::<usize>();
-        // The result is 0 if the records are too old, or if the budget has no room for them.
+        // `charge_prefetched` replaces this reader's old charge with the new one, and returns that, or 0 if it does not
+        // fit. For records that are too old, the new charge is 0 anyway.
         self.bytes = self.budget.charge_prefetched(self.bytes, if Instant::now() < self.deadline { held } else { 0 });
         if self.bytes == 0 {
             self.has_dropped |= held > 0;

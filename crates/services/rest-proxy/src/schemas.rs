@@ -89,6 +89,7 @@ impl Registered {
     pub(crate) fn encode(&self, text: &str, out: &mut Vec<u8>) -> Result<()> {
         out.extend_from_slice(&self.prefix);
         let encoded = match self.schema.schema() {
+            // The proxy takes Avro's own JSON encoding, which the codec would misread in some decimals.
             Schema::Avro(schema) => crate::avro::encode(schema, text, out).map_err(formats::Error::InvalidValue),
             Schema::Protobuf(_) => self.codec.encode_json(text, out),
             // The payload is the JSON text itself, so it first gets the form that Confluent's proxy writes.
@@ -139,11 +140,14 @@ impl Schemas {
     }
 
     /// Looks the schema up in the registry. A schema that is given as text is registered if the subject lacks it.
+    /// The caller, `who`, needs Describe for the subject, and Write to register.
     async fn fetch(&self, who: &Who, selector: &Selector) -> Result<Registered> {
         let client = &self.client;
         // An id or a text gives the schema first, because the subject can depend on its record's name.
         let given = match &selector.source {
             Source::Id(id) => {
+                // The subject selects the registry's context, a namespace with its own ids. `resolve` fetches the
+                // schema's references from there too, and parses it.
                 let subject = selector.subject.as_deref();
                 let definition = client.schema(SchemaId::Id(*id), subject).await.map_err(unavailable)?;
                 Some(client.resolve(definition, subject).await.map_err(unavailable)?)
@@ -160,6 +164,8 @@ impl Schemas {
             (Source::Version(number), _) => client.version(&subject, Some(*number), with_deleted).await,
             // Without a number, this is the latest version.
             (_, None) => client.version(&subject, None, with_deleted).await,
+            // The lookup finds the subject's version that has this schema. A schema that is named by id must be in the
+            // subject already.
             (source, Some(schema)) => match client.lookup(&subject, schema.definition(), normalize).await {
                 Err(formats::Error::Registry { status: 404, .. }) if matches!(source, Source::Text(..)) => {
                     require(who, Operation::Write, &subject)?;
@@ -176,6 +182,8 @@ impl Schemas {
             Some(schema) => schema,
             None => client.resolve(version.definition, Some(&subject)).await.map_err(unavailable)?,
         };
+        // The records carry the id that the request has named, even if the lookup has returned another for the same
+        // schema.
         let id = if let Source::Id(id) = selector.source { id } else { version.id };
 
         // For Protobuf, `None` selects the first message of the file, and the index `[0]` tells consumers so.

@@ -61,7 +61,7 @@ fn without_values(origin: &Origin, command: &Command) -> Change {
     origin.change(action, kind::SCHEMA, &name)
 }
 
-/// Adds what one record of the topic changes in `state`.
+/// Adds to `change` what one record for the registry's topic would change in `state`.
 fn add_record(change: &mut Change, state: &State, record: &Record) {
     use records::Change as New;
     match (&record.key, &record.change) {
@@ -72,19 +72,22 @@ fn add_record(change: &mut Change, state: &State, record: &Record) {
         (Key::Schema(subject, number), New::Tombstone) => {
             set_version(change, (subject, *number), state.version(subject, *number), None);
         }
-        // This soft-deletes the subject's live versions, and `false` selects those.
+        // This soft-deletes the subject's versions up to a number. The command always names the last one, so the number
+        // is not needed. `false` leaves out the versions that are soft-deleted already.
         (Key::DeleteSubject(subject), New::DeleteUpTo(_)) => {
             for version in state.versions(subject, false) {
                 let after = version_text(version.id, &version.definition, true);
                 set_version(change, (subject, version.number), Some(version), Some(after));
             }
         }
+        // A scope is a subject, a context (a namespace of subjects) or the whole registry. `own_config` and `own_mode`
+        // return only what is set on the scope itself, and nothing that it inherits.
         (Key::Config(scope), New::Config(config)) => set_config(change, state.own_config(scope), Some(config)),
         (Key::Config(scope), New::Tombstone) => set_config(change, state.own_config(scope), None),
         (Key::Mode(scope), New::Mode(mode)) => set_mode(change, state.own_mode(scope), Some(*mode)),
         (Key::Mode(scope), New::Tombstone) => set_mode(change, state.own_mode(scope), None),
         (Key::Context(context), New::Tombstone) => change.set("context", Some(context.clone()), None),
-        // The other records are bookkeeping.
+        // The other records are bookkeeping, such as a context's highest id.
         _ => {}
     }
 }
@@ -106,6 +109,7 @@ fn set_mode(change: &mut Change, before: Option<Mode>, after: Option<Mode>) {
 }
 
 /// Adds each field that is set before or after.
+/// `change.set` ignores a key whose value stays the same.
 fn set_config(change: &mut Change, before: Option<&Config>, after: Option<&Config>) {
     let before = fields(before);
     let after = fields(after);

@@ -21,11 +21,14 @@ pub struct RegistryConfig {
     pub(crate) replication_factor: i16,
     pub(crate) topic_configs: BTreeMap<String, String>,
     pub(crate) skips_topic_validation: bool,
+    /// The id with which the topic is written. It must be the same on all registries of a topic.
     pub(crate) transactional_id: String,
+    /// How long to wait for the topic to load.
     pub(crate) load_timeout: Duration,
     pub(crate) cluster_name: String,
     /// Whether this registry may become the one that writes the topic.
     pub(crate) is_writer_eligible: bool,
+    /// The default compatibility level, and whether modes can be changed.
     pub(crate) defaults: Defaults,
     host_name: Option<String>,
     /// Whether other registries use an HTTPS or an HTTP listener. `None` selects the first listener.
@@ -71,8 +74,8 @@ impl RegistryConfig {
 /// remain are unknown.
 fn read(properties: &Properties) -> Result<(RegistryConfig, Vec<String>), ConfigError> {
     let mut keys = Keys(properties.clone());
-    // `KEYS` is the table of the registry's keys, with their defaults and the keys that need no warning. `HttpSettings`
-    // reads the HTTP keys from `properties`.
+    // `KEYS` is the table of the registry's keys, with their defaults. The keys that it ignores, and the HTTP keys,
+    // must cause no warning. `HttpSettings` reads the latter from `properties`.
     keys.0.retain(|key, _| !KEYS.ignores(key) && !is_http_key(key));
 
     let topic = keys.text("kafkastore.topic").unwrap_or_default();
@@ -166,6 +169,7 @@ impl Keys {
         let parsed =
             AdminConfig::from_properties(pairs).map_err(|error| ConfigError(format!("`kafkastore.*`: {error}")));
         let (admin, warnings) = parsed?;
+        // The other warnings are about known keys that have no effect in this client, and are dropped.
         let unknown = warnings.iter().filter(|warning| matches!(warning, KeyWarning::Unknown { .. }));
         Ok((admin.client, unknown.map(|warning| format!("`kafkastore.*`: {warning}")).collect()))
     }

@@ -7,7 +7,8 @@ use crate::records::{Decoded, Key, Record, decode_schema, decode_usual_schema};
 use crate::state::{State, Version};
 use crate::subject::{GLOBAL, context_of};
 
-/// Loads a topic from lines of a key, a tab and a value. A line without a tab is a tombstone.
+/// Loads the registry's state as from its schemas topic. Each line is a record: a key, a tab and a value. A line
+/// without a tab is a tombstone.
 ///
 /// # Panics
 ///
@@ -16,7 +17,8 @@ use crate::subject::{GLOBAL, context_of};
 pub fn load_topic(lines: &[u8]) {
     let mut state = State::default();
     for (index, line) in lines.split(|byte| *byte == b'\n').enumerate() {
-        // The check builds the index of GUIDs, which the later records must then keep up to date.
+        // The index of GUIDs is built on its first use, which is this check, so the later records must keep it up to
+        // date. The check visits every version, and the powers of two keep it rare in a long input.
         if index.is_power_of_two() {
             check_indexes(&state);
         }
@@ -24,7 +26,8 @@ pub fn load_topic(lines: &[u8]) {
         let mut parts = line.splitn(2, |byte| *byte == b'\t');
         let key = parts.next().unwrap_or_default();
         let value = parts.next();
-        // A record that decodes must decode to the same after it is encoded again.
+        // A record that decodes must decode to the same after it is encoded again. `Ok(None)` is a key type that the
+        // registry does not use.
         if let Ok(Some(record)) = Record::decode(key, value) {
             let (key, value) = record.encode();
             assert_eq!(Record::decode(&key, value.as_deref()), Ok(Some(record)));
@@ -43,7 +46,8 @@ pub fn load_topic(lines: &[u8]) {
     }
 
     check_indexes(&state);
-    // The repairs delete the orphans: deleted keys whose records have no tombstone.
+    // `repairs` has the records that a registry writes when it becomes the topic's writer. They must remove all
+    // orphans: deleted keys whose records have no tombstone, and which compaction would revive.
     for record in repairs(&state) {
         let (key, value) = record.encode();
         assert_eq!(state.load(Decoded::new(&key, value.as_deref()), 0), Ok(()));
@@ -55,6 +59,7 @@ pub fn load_topic(lines: &[u8]) {
 /// Checks that the indexes by id (`uses`), by GUID (`ids`) and by reference (`referrers`) agree with the stored
 /// versions.
 fn check_indexes(state: &State) {
+    // `GLOBAL` is the scope above all contexts, so this visits every version.
     for version in state.versions_in(GLOBAL) {
         let context = context_of(&version.subject);
         let id = version.id;

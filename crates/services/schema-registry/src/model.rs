@@ -254,8 +254,9 @@ pub(crate) struct Definition {
 }
 
 impl Definition {
-    /// Different definitions can have one GUID, because MD5 has collisions and the parts are not delimited. So equal
-    /// GUIDs only select candidates, which are then compared.
+    /// The hash by which a schema is looked up. Different definitions can have one GUID, because MD5 has collisions,
+    /// the parts are not delimited, and the schema type and `enable_at` are left out. So equal GUIDs only select
+    /// candidates, which are then compared.
     pub(crate) fn guid(&self) -> Guid {
         let mut md5 = Md5::new();
         md5.update(&self.schema);

@@ -234,8 +234,9 @@ impl<'a> Resolver<'a> {
     }
 }
 
-/// Explains why `schema` cannot follow `versions`, which are in ascending order. Empty if it can. `config` must have a
-/// level.
+/// Explains why `schema`, the parsed form of `definition`, is not compatible with `versions`, which are in ascending
+/// order. The result is empty if it is compatible, or if `config` has the level NONE or no level. So the caller must
+/// resolve an inherited level first.
 pub(crate) fn incompatibilities(
     state: &State,
     config: &Config,
@@ -244,6 +245,8 @@ pub(crate) fn incompatibilities(
     mut versions: Vec<&Version>,
 ) -> Result<Vec<String>> {
     let Some(level) = config.compatibility_level.filter(|level| *level != Level::None) else { return Ok(Vec::new()) };
+    // The policy affects only JSON Schema. With LENIENT, optional properties may also be added to open objects and
+    // removed from closed ones.
     let is_lenient = config.compatibility_policy.as_deref() == Some("LENIENT");
     let policy = if is_lenient { Policy::Lenient } else { Policy::Strict };
     // `compatibilityGroup` names a metadata property, and only versions with the same value are compared. The versions
@@ -251,7 +254,8 @@ pub(crate) fn incompatibilities(
     if let Some(group) = &config.compatibility_group {
         versions.retain(|version| version.definition.property(group) == definition.property(group));
     }
-    // The newest version comes first, and only the first incompatible one is reported.
+    // A transitive level compares with all versions, and any other with the newest only. The newest comes first, and
+    // only the first incompatible one is reported.
     for version in versions.iter().rev().take(if level.is_transitive() { usize::MAX } else { 1 }) {
         let number = version.number;
         let old = parse(state, &version.subject, &version.definition).map_err(|error| {

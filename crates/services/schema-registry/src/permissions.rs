@@ -71,8 +71,9 @@ pub(crate) fn require_command(caller: &Caller, state: &State, command: &Command)
         Command::DeleteVersion { subject, .. } | Command::DeleteSubject { subject, .. } => {
             require(caller, Operation::Delete, subject)
         }
-        // An importer chooses ids, which all subjects of a context share. So this needs the permission on the cluster,
-        // which the empty scope selects.
+        // In IMPORT mode the caller chooses schema ids, which all subjects of a context share. So setting it needs the
+        // permission on the cluster, which the empty scope selects. The mode FORWARD allows that too, but it can only
+        // be set on the empty scope, so the last arm requires the same permission.
         Command::SetMode { mode: Mode::Import, .. } | Command::DeleteContext { .. } => {
             require(caller, Operation::AlterConfigs, "")
         }

@@ -16,6 +16,7 @@ use crate::{schema_text, subject};
 
 /// The subject of the NOOP record that keeps a context's highest id. Other registries skip NOOP records.
 const HIGHEST_ID: &str = "__vltava_highest_id";
+/// Confluent's CONTEXT records name a tenant. This registry has only the default one.
 const TENANT: &str = "default";
 
 /// What a key means. Several spellings have the same meaning. An empty scope is written without `subject`.
@@ -229,6 +230,7 @@ impl Record {
         (self.spelling.as_ref().map_or_else(|| self.key.encode(), |bytes| bytes.to_vec()), self.encode_value())
     }
 
+    /// The JSON value, which repeats the key's subject or context, as Confluent's does. `None` for a tombstone.
     fn encode_value(&self) -> Option<Vec<u8>> {
         let with_subject =
             |scope: &str| SmallValue { subject: (!scope.is_empty()).then(|| scope.into()), ..SmallValue::default() };
@@ -249,7 +251,7 @@ impl Record {
                 SmallValue { tenant: Some(TENANT.to_owned()), context: Some(name.clone()), ..with_subject("") }
             }
             (Key::HighestId(_), Change::HighestId(id)) => SmallValue { id: Some(*id), ..with_subject("") },
-            // The record is a tombstone.
+            // The change is a tombstone. Any other comes only with its own kind of key.
             _ => return None,
         };
         Some(to_json(&value))

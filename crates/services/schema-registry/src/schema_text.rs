@@ -3,6 +3,7 @@
 //! The text is most of the record, and about every fifth character of an Avro schema is an escaped quote. `serde_json`
 //! is slow with so many escapes. This module never rejects a record: without a result, the caller uses `serde_json`.
 
+/// A word is the bytes of one `u64`, which `plain_bytes` examines at once.
 const WORD: usize = 8;
 
 /// A record's value whose string after the first `"schema":` has been taken out.
@@ -24,14 +25,16 @@ pub(crate) fn split(value: &[u8]) -> Option<Split> {
     Some(Split { text, rest: [&value[..start], &after_quote[length..]].concat(), position: start - 1 })
 }
 
-/// The contents of a JSON string, and the index of its closing quote. `None` if it is invalid or has a rare escape.
+/// The contents of a JSON string, and the index of its closing quote. `escaped` starts after the opening quote.
+/// `None` if the string is invalid, or has another escape than `\"`, `\\` or `\n`.
 fn unescape(escaped: &[u8]) -> Option<(String, usize)> {
     // The spare word at the end lets the loop always copy a whole word.
     let mut text = vec![0; escaped.len() + WORD];
     let mut read = 0;
     let mut written = 0;
     loop {
-        // The whole word is copied. Later words overwrite what follows its plain bytes.
+        // A byte is plain unless it is a quote, a backslash or a control character. The whole word is copied, and later
+        // writes replace what follows its leading plain bytes.
         let word = first_word(&escaped[read..]);
         text[written..written + WORD].copy_from_slice(&word);
         let plain = plain_bytes(word);

@@ -107,7 +107,8 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
         Arc::make_mut(&mut Arc::make_mut(&mut self.leaves)[leaf].entries)
     }
 
-    /// Returns the leaf and the index that the entry has got.
+    /// Inserts an entry at the position that `search` has found for its key. Returns the leaf and the index that the
+    /// entry has got, which differ from that position if it goes to the new leaf of a split.
     fn insert_at(&mut self, leaf: usize, index: usize, entry: (K, V)) -> (usize, usize) {
         let leaves = Arc::make_mut(&mut self.leaves);
         let is_last = leaf + 1 == leaves.len();
@@ -130,6 +131,7 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
             lower.insert(index, entry);
             (leaf, index)
         } else {
+            // Reserve a full leaf, because doubling the capacity could exceed that.
             upper.reserve_exact(MAX_LEAF_ENTRIES - upper.len());
             upper.insert(index - middle, entry);
             (leaf + 1, index - middle)

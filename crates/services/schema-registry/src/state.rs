@@ -1,6 +1,8 @@
 //! The registry's state: the replay of its topic. Only [`State::load`] and [`State::apply`] change it.
 //!
 //! The maps are persistent, so a clone is cheap. Requests work on a snapshot and hold no lock while they parse.
+//!
+//! A *context* is a namespace of subjects with its own schema ids. A *scope* is a subject, a context or `GLOBAL`.
 
 use std::cmp::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -43,8 +45,8 @@ impl Version {
     }
 }
 
-/// Precedes the id of a restore or a failover, in the name of a context that holds only the id above which all contexts
-/// continue.
+/// The start of the name of a context that marks a restore or a failover, whose id follows. Such a context has no
+/// schemas. It only records the schema id above which all contexts continue.
 pub(crate) const LOSS_CONTEXT_PREFIX: &str = ".__vltava_loss_";
 
 /// A version as a request names it.
@@ -90,7 +92,7 @@ pub(crate) struct State {
     referrers: SortedMap<(VersionKey, VersionKey), ()>,
     configs: SortedMap<String, Arc<Config>>,
     modes: SortedMap<String, Mode>,
-    /// Keys that are in the topic without a tombstone, and that a tombstone in today's spelling would miss. Also the
+    /// Keys that are in the topic without a tombstone, and that a tombstone in the usual spelling would miss. Also the
     /// keys of versions that CLEAR_SUBJECT made the registry forget.
     /// A spelling is the exact bytes of a key. Registries encode the same key differently, and compaction compares
     /// bytes.
@@ -114,7 +116,8 @@ impl State {
         Ok(())
     }
 
-    /// Applies a record. It makes none of the API's checks, because compaction may have removed any earlier record.
+    /// Applies a record of the registry's topic, with that record's timestamp. It makes none of the API's checks,
+    /// because compaction may have removed any earlier record.
     pub(crate) fn apply(&mut self, record: Record, timestamp_ms: i64) {
         if let Some(owner) = self.other_owner_of_id(&record) {
             let id = owner.id;
@@ -125,10 +128,11 @@ impl State {
         }
 
         self.track_spelling(&record);
-        // For a schema, a config or a mode, any other change than its own is a tombstone.
+        // `record.change` is the decoded value. For a schema, a config or a mode, any other change than its own is a
+        // tombstone.
         match (record.key, record.change) {
             (Key::Schema(subject, number), Change::Schema { id, definition, is_deleted }) => {
-                // The versions of an id share their definition.
+                // The versions of an id share one `Arc` of their definition, which saves memory.
                 let twin = self.uses(context_of(&subject), id).next().filter(|twin| twin.definition == definition);
                 let definition = twin.map_or(definition, |twin| twin.definition.clone());
                 self.insert(Version {
@@ -144,14 +148,15 @@ impl State {
             (Key::Schema(subject, number), _) => self.remove(subject, number),
             // A soft delete of the subject, up to a version.
             (Key::DeleteSubject(subject), Change::DeleteUpTo(last)) => {
+                // With `false`, the versions that are soft-deleted already are left out.
                 let live: Vec<Version> =
                     self.versions(&subject, false).filter(|version| version.number <= last).cloned().collect();
                 for version in live {
                     self.insert(Version { is_deleted: true, ..version });
                 }
             }
-            // The soft-deleted versions of the scope are forgotten. Their records stay in the topic, so their keys are
-            // kept for `orphans`.
+            // This deletes the soft-deleted versions of the scope permanently. Their records stay in the topic without
+            // tombstones, so their keys are kept for `orphans`.
             (Key::ClearSubject(scope), Change::Clear) => {
                 let deleted: Vec<Version> =
                     self.versions_in(&scope).filter(|version| version.is_deleted).cloned().collect();
@@ -168,12 +173,14 @@ impl State {
                 // A tombstone takes the declaration back.
                 self.change_context(&name, |context| context.is_declared = change == Change::Context)
             }
+            // This record keeps an id from being used again after compaction has removed the last schema with that id.
             (Key::HighestId(name), Change::HighestId(id)) => {
                 self.change_context(&name, |context| {
                     context.recorded_id = id;
                     context.highest_id = context.highest_id.max(id);
                 });
             }
+            // The tombstones of these keys undo nothing, and a NOOP record has no content.
             (Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::HighestId(_) | Key::Noop, _) => {}
         }
     }
@@ -260,6 +267,7 @@ impl State {
 
     /// All versions from this subject and number on, ordered by both.
     fn versions_from<'a>(&'a self, subject: &str, number: i32) -> impl Iterator<Item = &'a Version> + use<'a> {
+        // `iter_from` starts at the first key that the function does not order as less.
         self.versions.iter_from(|key| (&*key.0, key.1).cmp(&(subject, number))).map(|(_, version)| version.as_ref())
     }
 
@@ -383,6 +391,7 @@ impl State {
 
     /// The configuration of the scope, else of its context, else the global one.
     pub(crate) fn config(&self, scope: &str) -> Config {
+        // A context's scope is written like a subject with an empty name in it.
         let context = subject::join(context_of(scope), "");
         [scope, &context, GLOBAL].into_iter().find_map(|scope| self.own_config(scope)).cloned().unwrap_or_default()
     }

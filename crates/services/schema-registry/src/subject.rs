@@ -48,7 +48,8 @@ pub(crate) fn is_in_scope(subject: &str, scope: &str) -> bool {
     scope == GLOBAL || if is_context(scope) { context_of(subject) == context_of(scope) } else { subject == scope }
 }
 
-/// Rejects a scope that is not in its stored form, or whose name is reserved or unprintable.
+/// Rejects a scope that is too long, or whose name is reserved or unprintable. It also rejects any spelling but the
+/// stored form that `join` gives, such as `:.:orders` for `orders`, so that a scope has only one name.
 pub(crate) fn validate_scope(scope: &str) -> Result<()> {
     let (context, name) = split(scope);
     let reason = if scope.len() > MAX_SUBJECT_BYTES {

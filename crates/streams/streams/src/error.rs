@@ -84,7 +84,7 @@ pub enum RecordPart {
 pub struct Failure {
     /// The step that failed.
     pub kind: FailureKind,
-    /// The topic of the input record, or `None` in a punctuation.
+    /// The topic of the input record, or `None` in a punctuation: a scheduled callback, which has no input record.
     pub topic: Option<String>,
     /// The partition of the input record.
     pub partition: i32,

@@ -111,18 +111,21 @@ impl ColumnIds {
         self.alter(&Vec::from_iter(names.into_iter().map(|name| (name.clone(), None))));
     }
 
-    /// Applies changes at once, so they may swap names. Each has a column's old name, and its new one unless it is dropped.
+    /// Applies the renames and drops of one statement at once, so they may swap names. Each change has a column's old
+    /// name, and its new one unless the column is dropped.
     pub(crate) fn alter(&mut self, changes: &[(String, Option<String>)]) {
         if changes.is_empty() {
             return;
         }
+        // `by_name` never shrinks, so at the limit all ids start again. The new lineage shows consumers that they
+        // cannot compare these ids with earlier ones.
         if self.by_name.len() >= MAX_NAMES {
             *self = ColumnIds::new(self.lineage.wrapping_add(1));
         }
 
         self.version = self.version.saturating_add(1);
-        // Each old name gets a new id, for a column that may take it later. Each new name gets the id of its column.
-        // The taken names come last, so they win in a swap.
+        // Each old name gets a new id, for a column that may take it later. Each new name gets the id that its column
+        // had before the statement. `extend` keeps the last entry for a name, so in a swap the taken name wins.
         let freed = changes.iter().map(|(old, _)| (old.clone(), (old.clone(), self.version)));
         let taken = changes.iter().filter_map(|(old, new)| Some((new.clone()?, self.id_of(old))));
         let entries: Vec<_> = freed.chain(taken).collect();
@@ -153,6 +156,7 @@ impl ColumnIds {
     fn former_names_header(&self, row: &Schema, config: &Config) -> Option<Header> {
         let mut fields = BTreeMap::new();
         for (name, former) in &self.former_names {
+            // `field_name` is a column's name in the events, after `field.name.adjustment.mode`.
             let field = field_name(config, name);
             if row.field_index(&field).is_some() {
                 fields.insert(field, Vec::from_iter(former.iter().map(|name| field_name(config, name))));
@@ -212,6 +216,7 @@ pub(crate) fn decode<T: DeserializeOwned>(offset: &SourceOffset) -> Option<T> {
 pub(crate) fn warn_of_size(config: &Config) {
     let message = "the offset cannot hold the column names of all tables, so an Iceberg table can miss a rename around a \
         restart of the task; divide the tables among several connectors";
+    // The first argument identifies the warning, in the place of a configuration key.
     config.warnings().warn("database (column ids)", message);
 }
 

@@ -68,6 +68,7 @@ pub(crate) fn added<'a>(
         let stored = |key: &String| Patterns::parse(key, old.get(key).map_or("", String::as_str));
         let before = [stored(include)?, stored(exclude)?];
         let now = [Patterns::of(config, include)?, Patterns::of(config, exclude)?];
+        // `includes` is like `matches`, except that an empty list includes every name.
         let allows = |[include, exclude]: &[Patterns; 2], name: &str| -> Result<bool> {
             Ok(include.includes(name)? && !exclude.matches(name)?)
         };
@@ -84,8 +85,8 @@ pub(crate) fn added<'a>(
 pub(crate) fn report_added(config: &Config, repairs: &mut Repairs, queue: &mut Queue, table: &str) {
     const ADDED: &str = "the table, or a column of it, was added to the lists after the snapshot, so copies lack it for the existing rows";
     // Copies are the tables that sinks build from the events. A connector that does not stream cannot read a table
-    // again, so the difference names no table for a snapshot. Otherwise `repairs` requests a read or raises a
-    // condition.
+    // again, so `None` says that no snapshot of a table repairs the copies. Otherwise `repairs` requests a new read
+    // of the table, or reports the problem in the cluster's health.
     if config.text("snapshot.mode") == "initial_only" {
         config.warnings().copy_differs(&format!("{table} (added)"), None, format_args!("{ADDED}; reset the offsets"));
     } else {
@@ -120,8 +121,11 @@ pub(crate) struct Unmatched(Vec<Entry>);
 
 impl Unmatched {
     /// Warns of each pattern in the configuration that selects nothing in `tables`, and returns these patterns.
+    /// `namespace` is `schema` or `database`, whichever word the connector's keys use. `tables` are the captured ones.
     pub(crate) fn find(config: &Config, namespace: &str, tables: &[Names]) -> Result<Unmatched> {
+        // The exclude lists for schemas and tables are not checked, because what they match is missing from `tables`.
         let [[schemas, _], _, [included, excluded]] = list_keys(namespace);
+        // These keys list the columns whose values are masked or truncated.
         let masks = config
             .properties()
             .keys()

@@ -129,8 +129,8 @@ pub(crate) fn read_end(topic: String, end: &End) -> Record {
     }
 }
 
-/// Whether an optional field's schema has its column's default. Converters replace a null by that default, so only
-/// Debezium's class names keep it.
+/// Whether an optional field's schema has its column's default. Converters replace a null by that default, so it is
+/// kept only if `connector.class` is one of Debezium's class names, and not one of these short names.
 pub(crate) fn has_optional_defaults(config: &Config) -> bool {
     !matches!(config.text("connector.class"), "postgres" | "mysql" | "mariadb")
 }
@@ -151,6 +151,7 @@ pub(crate) struct Envelopes {
     /// The schema of an event's `transaction` field.
     pub block: Schema,
     pub headers: Vec<Header>,
+    /// `skip.messages.without.change`: an update that leaves the captured row the same gets no event.
     pub skips_unchanged: bool,
     /// The schema of one table's event count in an END record.
     count: Schema,
@@ -161,7 +162,8 @@ pub(crate) struct Envelopes {
     heartbeat_topic: Text,
     skipped: Vec<String>,
     has_tombstones: bool,
-    /// With `auto.repair`, the header of the events without a key. A read follows if their table gets one.
+    /// With `auto.repair`, the header of the events without a key. It lets an upserting sink skip them, because the
+    /// connector reads their table again if it gets a key.
     keyless_header: Option<Header>,
     /// Only with transaction metadata, and within a transaction.
     counts: Option<Counts>,
@@ -174,12 +176,15 @@ impl Envelopes {
         let mut random = [0; 16];
         aws_lc_rs::rand::fill(&mut random).map_err(|_| Error::failed("the system has no random numbers"))?;
         let prefix = config.text("topic.prefix");
-        // A random UUID, of version 4, identifies this run of the task.
+        // A random UUID, of version 4, identifies this run of the task in the headers, and in the name of PostgreSQL's
+        // temporary replication slot.
         let run_id = uuid(random, 4);
 
         let text = |name| required(name, Type::String);
         let long = |name| required(name, Type::Int64);
         let common = |name: &str, fields| structure(&format!("io.debezium.connector.common.{name}"), fields);
+        // The names of the schemas and fields are Debezium's, which calls a table a data collection. The two orders are
+        // the event's number in its transaction, and among that transaction's events of its table.
         let block = vec![text("id"), long("total_order"), long("data_collection_order")];
         let block = structure("event.block", block).with_optional(true);
         let count =

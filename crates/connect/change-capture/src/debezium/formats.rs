@@ -16,12 +16,13 @@ const KEYS: &str = "bigint.unsigned.handling.mode binary.handling.mode converter
     field.name.adjustment.mode hstore.handling.mode include.unknown.datatypes interval.handling.mode \
     json.string.formatting.mode message.key.columns money.fraction.digits time.precision.mode tinyint.handling.mode";
 
-/// It has checksums in place of the keys, because that of a mask can contain a salt.
+/// A fingerprint of the settings that decide the form of keys and values. It has checksums in place of the
+/// configuration keys, because the key of a mask can contain a salt.
 #[derive(Deserialize, Serialize)]
 struct Formats {
     /// The checksum of the settings that affect all tables: `KEYS`, and the keys of the converters.
     general: u32,
-    /// For each key that excludes, masks or truncates columns: its checksum and its patterns.
+    /// For each pattern of a key that excludes, masks or truncates columns: the key's checksum, and the pattern.
     rules: Vec<(u32, String)>,
 }
 
@@ -49,7 +50,8 @@ pub(crate) fn encode(config: &Config) -> Result<Option<String>> {
     Ok(formats.map(|formats| serde_json::json!(formats).to_string()))
 }
 
-/// Reports the tables whose form differs from that when `offset` was stored.
+/// Compares the configuration with the `Formats` in `offset`, the connector's stored source offset. Each table whose
+/// keys or values get another form is reported to `repairs`, which adds it to `queue` to be read and sent again.
 pub(crate) fn report_changed<'a>(
     offset: &SourceOffset,
     config: &Config,
@@ -64,14 +66,18 @@ pub(crate) fn report_changed<'a>(
     // The rules that only one of the two configurations has.
     let changed =
         old.rules.iter().chain(&new.rules).filter(|rule| old.rules.contains(rule) != new.rules.contains(rule));
+    // `OFFSET_KEY` only serves as the key that an error names.
     let patterns = Patterns::parse(OFFSET_KEY, &Vec::from_iter(changed.map(|(_, text)| text.as_str())).join(","))?;
 
+    // The ignored first element is the schema. `table` has only `SCHEMA.TABLE`, and `columns` each
+    // `SCHEMA.TABLE.COLUMN`.
     for Names([_, table, columns]) in tables {
-        // A match that fails at the backtracking limit counts as a match.
+        // `matches` fails at the regex engine's backtracking limit. That counts as a match, so that no change is
+        // missed.
         if old.general != new.general || columns.iter().any(|column| patterns.matches(column) != Ok(false)) {
             let message = "the connector's configuration gives the table's values another form";
-            // `Effect::Followed` means that a sink which follows column ids and types stays correct. The read serves
-            // other sinks.
+            // `Effect::Followed` means that a sink which tracks column ids and types still has a correct copy. The
+            // table is read again for the sake of other sinks.
             repairs.report(queue, &table[0], Cause::new(Effect::Followed, &table[0], "configuration", message));
         }
     }

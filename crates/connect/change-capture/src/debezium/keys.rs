@@ -38,6 +38,7 @@ pub(crate) fn ineffective(config: &Config) -> Vec<ConfigError> {
     const OVERRIDES: &str = "snapshot.select.statement.overrides";
     let listed = config.list(OVERRIDES);
     let queries = config.with_prefix(&format!("{OVERRIDES}."));
+    // These are the keys of incremental snapshots, such as those of a signal channel that is not enabled.
     let mut found = incremental::ineffective(config);
     for table in queries.keys().filter(|table| !listed.contains(&table.as_str())) {
         found.push(ConfigError::new(format!("{OVERRIDES}.{table}"), format!("`{OVERRIDES}` does not list the table")));
@@ -51,6 +52,8 @@ pub(crate) fn ineffective(config: &Config) -> Vec<ConfigError> {
     found
 }
 
+/// Defines Debezium's keys for the names of topics and for the records that are written. An alias is an older name of a
+/// key.
 pub(crate) fn record_keys() -> Vec<Key> {
     vec![
         text("topic.prefix", "The first part of all topic names. It also identifies the offsets.")
@@ -60,6 +63,7 @@ pub(crate) fn record_keys() -> Vec<Key> {
         text("topic.transaction", "The last part of the transaction topic's name.").default("transaction"),
         text("topic.heartbeat.prefix", "The first part of the heartbeat topic's name.").default("__debezium-heartbeat"),
         text("topic.heartbeat.name", "The whole name of the heartbeat topic."),
+        // These are Debezium's letters for create, update, delete and truncate.
         Key::new("skipped.operations", KeyType::List, "The operations to leave out.")
             .one_of(&["c", "u", "d", "t", "none"])
             .default("t"),
@@ -84,7 +88,7 @@ pub(crate) fn is_topic_character(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || "._-".contains(letter)
 }
 
-/// The keys that are read without a definition.
+/// The keys that are read without a definition, so that they get no warning as unknown. A `*` stands for any text.
 pub(crate) fn other_keys(unsupported: Unsupported) -> Vec<&'static str> {
     let own =
         ["column.mask.with.*", "column.mask.hash.*", "column.truncate.to.*", "snapshot.select.statement.overrides.*"];
@@ -154,7 +158,7 @@ pub(crate) fn failure_key() -> Key {
     )
 }
 
-/// Spaces separate the names.
+/// Defines keys that are accepted but have no effect, for this `reason`. Spaces separate the names.
 pub(crate) fn ignored(names: &str, reason: &str) -> Vec<Key> {
     names.split(' ').map(|name| text(name, "Accepted for compatibility with Debezium.").ignored(reason)).collect()
 }

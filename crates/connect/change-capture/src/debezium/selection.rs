@@ -108,6 +108,7 @@ pub(crate) struct Selection {
     builtin: Option<&'static str>,
     tables: Filter,
     pub columns: Filter,
+    /// Selects logical decoding messages by their prefix.
     pub messages: Filter,
     snapshots: Patterns,
     /// The tables that are to get PostgreSQL's `REPLICA IDENTITY FULL`.
@@ -163,6 +164,7 @@ impl Selection {
         Ok(false)
     }
 
+    /// Whether `snapshot.include.collection.list` allows a snapshot of this table.
     pub(crate) fn snapshots(&self, table: &str) -> Result<bool> {
         self.snapshots.includes(table)
     }
@@ -196,6 +198,7 @@ impl Selection {
         Ok((key, is_complete))
     }
 
+    /// Whether the configuration has a `column.exclude.list`, a mask or a truncation.
     pub(crate) fn has_rules(&self) -> bool {
         !self.columns.exclude.0.is_empty() || !self.masks.is_empty()
     }
@@ -205,7 +208,8 @@ impl Selection {
         Ok(self.columns.exclude.matches(column)? || self.mask(column)?.is_some())
     }
 
-    /// Whether a pattern excludes or masks a column. A mask for any column of a table means only its strings.
+    /// Whether a pattern excludes or masks a column. A mask whose pattern matches every column of the table hides only
+    /// the string columns.
     fn hides(&self, name: &str, is_string: bool) -> Result<bool> {
         let is_masked =
             |name: &str| Ok::<_, Error>(self.mask(name)?.is_some_and(|mask| !matches!(mask, Mask::Truncate(_))));
@@ -280,11 +284,14 @@ impl Selection {
         Ok(())
     }
 
-    /// The `SCHEMA.TABLE.COLUMN` whose lists and masks apply to a column.
+    /// The `SCHEMA.TABLE.COLUMN` under which the caller must look up a column in the column lists and the masks. It is
+    /// the column's own name, unless the column takes over the *rule* of another name: an exclusion, a mask or a
+    /// truncation.
     ///
     /// A renamed column or table keeps its rules, a partition gets those of its `ancestors`, and a work table such as
     /// `_users_new` gets those of `users`. Any other table gets a warning if it looks like a copy: by its name, such as
-    /// `users_backup`, or by that of the column.
+    /// `users_backup`, or by that of the column. `ancestors` has the `SCHEMA.TABLE` of each table that contains this
+    /// one. `ids` supplies the former names, which are not considered without it.
     pub(crate) fn rule_name(
         &self,
         schema: &str,
@@ -296,6 +303,8 @@ impl Selection {
     ) -> Result<String> {
         let id = format!("{schema}.{table}");
         let own = format!("{id}.{column}");
+        // This fills `self.hidden`, in which later calls for other tables look up their columns at the end of this
+        // function.
         self.note_column(&id, column)?;
         // Nothing is stricter than the column's own exclusion.
         if !self.columns.allows(&own)? {
@@ -308,7 +317,8 @@ impl Selection {
             _ => {}
         }
 
-        // A rule for a former name of the column or of the table still applies.
+        // A rule for a former name of the column or of the table still applies. Here and below, a pattern that fails to
+        // evaluate counts as a rule. The "key" in the warnings is the configuration key that has the rule.
         let mut earlier = ids.into_iter().flat_map(|ids| ids.earlier_columns(&id, column));
         if let Some(name) = earlier.find(|name| self.has_rule(name) != Ok(false)) {
             let message = format_args!(
@@ -323,8 +333,8 @@ impl Selection {
         let words = Vec::from_iter(table.split('_'));
         let originals = (1..words.len()).rev().flat_map(|count| words.windows(count));
         let mut names = originals.map(|original| format!("{schema}.{}.{column}", original.join("_")));
-        // A user who has listed this very table or column gets no warning only because another hidden column has its
-        // name.
+        // If an include list has this very table or column, a hidden column of the same name in an unrelated table is
+        // no reason for a warning.
         let is_named = self.tables.names_exactly(&id) || self.columns.names_exactly(&own);
         // `hidden` is an excluded or masked column whose data this one may have.
         let hidden = match names.find(|name| self.has_rule(name) != Ok(false)) {

@@ -48,6 +48,7 @@ impl Unit {
             (Unit::Micros, _) => (Type::Int64, "Micro"),
             (Unit::Nanos, _) => (Type::Int64, "Nano"),
         };
+        // `semantic` puts `io.debezium.` before the name.
         semantic(kind, &format!("time.{prefix}{name}"))
     }
 
@@ -119,7 +120,9 @@ impl Date {
     }
 }
 
-/// Appends a time in UTC with `digits` digits after the point. With 0, it writes as many as the time needs.
+/// Appends a time of day in UTC to `text`, such as `12:30:05.25Z`. `us` is the microseconds since midnight, from 0 to
+/// `DAY_US`. The fraction is truncated to `digits` digits, which must be at most 6. With 0, it gets as many as it
+/// needs.
 pub(crate) fn iso_time(mut text: String, us: i64, mut digits: usize) -> Value {
     let seconds = us / SECOND_US;
     let fraction = us % SECOND_US;
@@ -129,6 +132,7 @@ pub(crate) fn iso_time(mut text: String, us: i64, mut digits: usize) -> Value {
         push_digits(&mut text, part, 2);
     }
     if digits == 0 {
+        // This is the smallest number of digits that drops only zeros.
         digits = (0..6).find(|digits| fraction % 10_i64.pow(6 - *digits as u32) == 0).unwrap_or(6);
     }
     if digits > 0 {

@@ -11,12 +11,14 @@ use super::keys::is_topic_character;
 const MAX_TOPIC_CHARS: usize = 249;
 const STRATEGY: &str = "topic.naming.strategy";
 
-/// The table of each topic, by its OID if it has one, schema and name. Different names can give the same topic.
+/// The table of each topic: its OID (PostgreSQL's id for it, which survives a rename), its schema and its name. Two
+/// tables can get the same topic, because `topic` replaces forbidden characters and truncates long names.
 #[derive(Default)]
 pub(crate) struct Topics(HashMap<String, (Option<u32>, String, String)>);
 
 impl Topics {
-    /// Fails if the topic belongs to another table. A table that was renamed or created again is the same one.
+    /// Records the table as the owner of its topic. Fails if the topic belongs to another table, because their events
+    /// would be mixed. A table that was renamed or created again is the same one.
     pub(crate) fn add(
         &mut self,
         oid: Option<u32>,
@@ -30,7 +32,8 @@ impl Topics {
             Some((other, its_schema, its_name))
                 if (oid.is_none() || other != oid) && (&*its_schema, &*its_name) != (schema, name) =>
             {
-                // Only PostgreSQL's tables have an OID.
+                // Debezium's Unicode strategies escape characters instead of replacing them, which keeps the names
+                // apart. The `Schema` one is for PostgreSQL, whose tables are the only ones with an OID.
                 let kind = if oid.is_some() { "Schema" } else { "Default" };
                 let message = format!(
                     "the tables {its_schema:?}.{its_name:?} and {schema:?}.{name:?} would share the topic {topic}; \

@@ -74,6 +74,7 @@ pub(crate) fn sort_as_java_hash_map<T>(entries: &mut [(String, T)]) {
 }
 
 /// Parses a decimal number without an exponent. A short one takes a faster path through `i128`.
+/// The scale is the number of digits after the point, so `1.50` is 150 with the scale 2.
 pub(crate) fn decimal(text: &str) -> Option<Decimal> {
     let digits = text.strip_prefix('-').unwrap_or(text);
     if digits.len() > MAX_SMALL_DIGITS {
@@ -93,6 +94,7 @@ pub(crate) fn small(unscaled: i128, scale: i32) -> Option<Decimal> {
     Decimal::from_bytes(Bytes::copy_from_slice(bytes), scale).ok()
 }
 
+/// The schema of one of Debezium's geometric types.
 pub(crate) fn shape_schema(name: &str, doc: &str, fields: Vec<Field>) -> Schema {
     semantic(Type::Struct(fields), &format!("data.geometry.{name}")).with(|parts| parts.doc = Some(doc.into()))
 }

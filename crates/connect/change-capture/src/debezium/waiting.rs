@@ -36,17 +36,20 @@ pub(crate) struct Reread {
 }
 
 impl Reread {
+    /// Records a row that is emitted.
     pub(crate) fn add(&mut self, row: &[u8]) {
         self.emitted.0 += 1;
         self.emitted.1.update(row);
     }
 
+    /// Prepares for another run of the query, in which all rows emitted so far are skipped.
     pub(crate) fn restart(&mut self) {
         self.skipping = (self.emitted.0, flate2::Crc::new());
     }
 
     /// Whether the next row was emitted before. `None` is the end of the query. Fails if the query ends early, or if
-    /// the skipped rows differ from the emitted ones.
+    /// the skipped rows differ from the emitted ones. A query without an order may return its rows in another one, and
+    /// skipping by count would then lose or repeat rows.
     pub(crate) fn skips(&mut self, row: Option<&[u8]>) -> Result<bool> {
         let (left, checksum) = &mut self.skipping;
         if *left == 0 {

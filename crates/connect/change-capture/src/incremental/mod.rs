@@ -8,8 +8,9 @@
 //!    because the change may lack large values. If it cannot tell the key, it emits all rows.
 //! 3. When the stream has passed every transaction that the read saw, it emits the other rows and advances the queue.
 //!
-//! A job that replaces rows is a new read of its table, with the headers of [`connect_api::read`]. It begins only when the
-//! stream has caught up, because a row that an older change writes may have vanished since without an event.
+//! A job is one table's entry in the queue. A job that replaces rows is a new read of its table, after which sinks
+//! remove the rows that it lacks. Its events have the headers of [`connect_api::read`]. It begins only when the stream
+//! has caught up, because a row that an older change writes may have vanished since without an event.
 //! [`Repairs`] requests such reads after DDL.
 
 mod queue;
@@ -40,12 +41,16 @@ pub(crate) const AUTO_REPAIR: &str = "auto.repair";
 const MAX_BYTES: &str = "auto.repair.max.bytes";
 const CHANNELS: &str = "signal.enabled.channels";
 
+/// The connector's configuration keys for incremental snapshots, and for the signals (commands from the user) that
+/// control them.
 pub(crate) fn keys() -> Vec<Key> {
     let text = |name, doc| Key::new(name, KeyType::String, doc);
+    // Such a key has no effect, for the given reason. It is declared so that Debezium's configurations stay valid.
     let ignored = |name, reason| text(name, "Accepted for compatibility with Debezium.").ignored(reason);
     vec![
         Key::new(AUTO_REPAIR, KeyType::Boolean, "Reads a table again when its rows may have changed without events.")
             .default("false"),
+        // The default is 10 GiB. A condition is a problem that is reported to the operator.
         Key::new(MAX_BYTES, KeyType::Long, "A larger table gets a condition, and a user decides about the read.")
             .default("10737418240")
             .within(0..=i64::MAX),

@@ -2,6 +2,7 @@
 //!
 //! A copy is a table that a sink builds from the events. A job that replaces rows is called a read. Its marks are
 //! headers on the table's events and a record at its end, by which copies find and remove the rows that the read lacks.
+//! A condition is a stored report that copies differ from their table. `copy_differs` raises one.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Not;
@@ -23,6 +24,7 @@ use crate::debezium::packed::checksum;
 
 /// The key of the source offset whose value is the queue as JSON text.
 pub(crate) const OFFSET_KEY: &str = "vltava_incremental_snapshot";
+/// The key under which Debezium's offsets list the unfinished tables.
 const DEBEZIUM_KEY: &str = "incremental_snapshot_collections";
 
 /// These limits keep an offset well within one Kafka record.
@@ -102,9 +104,9 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Notes an update that changed a key and lacks a value. It may have moved an unread row out of the unread range.
-    /// Returns false if there are too many, so that the table must start again. The open chunk has read the first
-    /// `covered` keys.
+    /// Notes an update that changed a key and lacks a TOAST value. It may have moved an unread row out of the unread
+    /// range. Returns false if there are too many, so that the table must start again. The open chunk, which is read
+    /// but not yet emitted, has the rows of the first `covered` keys in `moved`.
     pub(crate) fn note_move(&mut self, from: Option<&RowKey>, to: RowKey, covered: usize) -> bool {
         // At the end of the table, a row can be unread only if its old key is unknown, or still waits in `moved`.
         let may_be_unread = !self.is_at_end || from.is_none_or(|from| self.moved.contains(from));
@@ -194,8 +196,8 @@ impl Queue {
     }
 
     /// Applies a signal. Returns whether the open chunk, the rows that were read but not yet emitted, must be dropped.
-    /// `captured` lists the tables. An invalid signal gets a warning, because failing would stop the stream at it for
-    /// ever.
+    /// `captured` lists the tables. An invalid signal gets only a warning, because an error would stop the stream at
+    /// that signal forever.
     pub(crate) async fn obey(
         &mut self,
         signal: Result<Signal>,
@@ -250,7 +252,8 @@ impl Queue {
     /// Appends the jobs of a signal, unless the queue would become too large for the offset.
     fn add(&mut self, signal: &str, jobs: Vec<Job>) -> Result<()> {
         let requested_ms = Some(Clock::system().now_ms());
-        let jobs: Vec<Job> = jobs.into_iter().map(|job| Job { signal: shorten(signal), requested_ms, ..job }).collect();
+        let signal = shorten(signal);
+        let jobs: Vec<Job> = jobs.into_iter().map(|job| Job { signal: signal.clone(), requested_ms, ..job }).collect();
         if json!([self.jobs, jobs]).to_string().len() > MAX_JOBS_BYTES {
             return Err(Error::data("too many tables would wait for a snapshot; request fewer at a time"));
         }
@@ -417,26 +420,33 @@ impl Queue {
         Ok(())
     }
 
-    /// Ends the current table, whose rows have all been read. Returns the record that ends its marks. `source` has the
-    /// members that name the table in its events, and its `absent` fields.
+    /// Ends the current job, whose rows have all been read. Returns the record that ends its marks, if it has one.
+    /// `source` has the name-value pairs for that record's `source` object. They name the table as its events do, and
+    /// the pair `absent` lists the fields that earlier events may have had and the rows of this read lack.
     pub(crate) fn complete(&mut self, config: &Config, source: &[(&str, &str)]) -> Option<Record> {
         let job = self.current()?.clone();
+        // `finish` takes the open read, which only a job that replaces rows has.
         let read = self.read.clone();
         let error = None;
         self.finish(error, config);
-        // Only a read that replaces rows removes those with an old key, and gives the columns their new types.
+        // A table in `rekeyed` has a new key, and one in `postponed` still needs a read that has failed. Only a job
+        // that replaces rows repairs those, because it removes the rows with an old key and gives the columns their new
+        // types.
         let is_repair = job.replaces || !(self.rekeyed.contains(&job.table) || self.postponed.contains(&job.table));
-        // A snapshot of all rows ends the differences that were reported for the table before its request.
+        // An unfiltered snapshot ends the conditions that were raised for the table before the snapshot was requested.
         if let Some(requested_ms) = job.requested_ms.filter(|_| job.filter.is_none() && is_repair) {
             config.warnings().copied_again(&job.table, requested_ms);
             self.rekeyed.remove(&job.table);
             self.postponed.remove(&job.table);
         }
 
-        // Only a job that replaces rows, and whose topic is known, has an end record.
+        // Only a job that replaces rows has an end record. `route` computes the table's topic after the connector's
+        // transforms. It gives none for an outbox table, or if a transform may drop records, keep deleted rows or
+        // choose a topic for each record.
         let (Some(Read { id, rows, has_key, .. }), Route::Topic(topic)) = (read, route(config, &job.table)) else {
             return None;
         };
+        // A job with a cause comes from `auto.repair`. `repaired` logs and counts it as an automatic repair.
         if let Some(cause) = &job.cause {
             config
                 .warnings()
@@ -447,10 +457,13 @@ impl Queue {
             outcome.topics.push(topic.clone());
         }
 
-        // A copy that has missed rows of the read prints these arguments of `vltava connect snapshot`.
+        // A copy that has missed rows of the read tells the user to run `vltava connect snapshot` with these arguments,
+        // the connector's name and the table.
         let arguments = [config.text("name"), &job.table].map(shell_word).join(" ");
-        // A copy may attribute missing rows to compaction only if the topic has received all rows.
+        // `count` states whether `rows` is the number of rows that the topic has received. Only if it is exact may a
+        // copy attribute missing rows to compaction.
         let count = if may_drop_records(config) { "upper bound" } else { "exact" };
+        // As in Debezium's events, `source.name` is the topic prefix.
         let connector = [("name", config.text("topic.prefix")), ("snapshot", &arguments), ("count", count)];
         let source =
             source.iter().chain(&connector).map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
@@ -479,6 +492,7 @@ impl Queue {
         match (error, &job.cause) {
             (Some(GONE), Some(_)) => self.note_gone(&job.table),
             (Some(error), Some(cause)) => {
+                // Depending on the cause's effect, this raises a condition, warns, or does nothing.
                 cause.raise(config, &job.table, Some(error));
                 if cause.effect > Effect::Rewritten && self.postponed.len() < MAX_REMEMBERED_TABLES {
                     self.postponed.insert(job.table.clone());
@@ -497,6 +511,7 @@ impl Queue {
             (Some(_), Some(Effect::Rewritten)) | (_, None) => ("unfinished", UNAPPLIED),
             _ => return,
         };
+        // The arguments are the condition's key, and the table that a snapshot must read to end it.
         config.warnings().copy_differs(&format!("{} ({kind})", job.table), Some(&job.table), message);
     }
 
@@ -547,6 +562,7 @@ pub(super) fn shorten(text: &str) -> String {
 /// The number of rows that a signal's incremental snapshot has read, or why it is incomplete. It is `None` until the
 /// source offset shows the end of all its tables.
 pub fn snapshot_outcome(offset: &SourceOffset, signal: &str) -> Option<Result<u64>> {
+    let signal = shorten(signal);
     let queue = Queue::read(offset).ok().filter(|queue| queue.jobs.iter().all(|job| job.signal != signal))?;
     let outcome = queue.outcomes.into_iter().find(|outcome| outcome.signal == signal)?;
     Some(outcome.error.map_or(Ok(outcome.rows), |error| Err(Error::data(error))))
@@ -554,6 +570,22 @@ pub fn snapshot_outcome(offset: &SourceOffset, signal: &str) -> Option<Result<u6
 
 /// The topics in which a signal's snapshot has replaced rows, or the first ones of many.
 pub fn replaced_topics(offset: &SourceOffset, signal: &str) -> Vec<String> {
+    let signal = shorten(signal);
     let outcomes = Queue::read(offset).unwrap_or_default().outcomes;
     outcomes.into_iter().filter(|outcome| outcome.signal == signal).flat_map(|outcome| outcome.topics).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outcome_of_a_long_signal_id_is_found() {
+        let signal = "s".repeat(MAX_TEXT_CHARS + 1);
+        let mut queue = Queue::default();
+        queue.record(&signal, 3, None);
+        let mut offset = SourceOffset::new();
+        offset.insert(OFFSET_KEY.to_owned(), Value::from(serde_json::to_string(&queue).unwrap()));
+        assert!(matches!(snapshot_outcome(&offset, &signal), Some(Ok(3))));
+    }
 }

@@ -4,7 +4,8 @@
 //! starts when the database has been without DDL for a moment, so that a series of migrations causes one read.
 //!
 //! A copy is a table that a sink builds from the events, and a read emits all rows again to repair it. A difference is
-//! a stored report that copies differ. It raises the condition `copy-differs` until a read or a user ends it.
+//! a stored report that copies differ. It raises the condition `copy-differs`, an alert for the operator, until a read
+//! or a user ends it. The `Queue` has the due tables and the reads, and is the part that is stored with the offset.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -42,9 +43,9 @@ pub(crate) enum Effect {
     Rewritten,
     /// A copy that follows column ids and types is equal. Only `auto.repair` acts, for the sake of other copies.
     Followed,
-    /// Copies are equal unless the change was an unusual one. It gets a warning.
+    /// Copies are equal unless the change was an unusual one. Without `auto.repair`, it causes a warning.
     Unsure,
-    /// It gets a condition.
+    /// Copies differ from the table. Without `auto.repair`, it raises the condition `copy-differs`.
     Differs,
 }
 
@@ -70,10 +71,12 @@ impl Cause {
         let is_refused = obstacle.is_some();
         let obstacle = obstacle.map(|why| format!("; `{AUTO_REPAIR}` has not read the table, because {why}"));
         let message = format!("{}{}", self.message, obstacle.unwrap_or_default());
-        // A read of an outbox table would publish its events again, so the difference must not suggest one.
+        // An outbox table has events for applications, which a read would publish again. `copy_differs` suggests a
+        // snapshot of the table in its second argument, so an outbox table is not passed there.
         let may_read = route(config, table) != Route::Outbox;
         match self.effect {
-            // The events have announced a read, so a copy that needs one raises no condition of its own.
+            // While a table is due, its events announce the read, so a sink whose copy needs it raises no condition.
+            // The read is not coming, so the connector must raise one.
             Effect::Followed | Effect::Unsure if is_refused && may_read => {
                 config.warnings().copy_differs(&self.key, Some(table), message);
             }
@@ -160,7 +163,10 @@ impl Repairs {
         self.report(queue, table, Cause::new(Effect::Unsure, table, "repeated", message));
     }
 
-    /// Reports that the log lacks changes of any `captured` table. Returns whether reads of them all repair that.
+    /// Reports a gap in the database's log, which may have affected any of the `captured` tables. Returns true if
+    /// `auto.repair` has accepted the gap, so that the caller needs no new snapshot: each table has then been passed
+    /// to `report` for a read. Otherwise this stores the gap as a difference, and returns false. `selection` has the
+    /// connector's table filters.
     pub(crate) fn report_gap(
         &mut self,
         queue: &mut Queue,
@@ -172,7 +178,8 @@ impl Repairs {
             gap.raise(&self.config, None);
             return Ok(false);
         }
-        // The reads repair the gap only if every table can be read, so the first obstacle leaves it all to a user.
+        // The reads repair the gap only if every table can be read, so one obstacle leaves the whole gap to a user.
+        // `Routes` knows the topic that each table reaches, and `MAX_DUE_TABLES` is the capacity of the queue.
         let routes = Routes::new(&self.config, captured);
         let mut obstacle = (captured.len() > MAX_DUE_TABLES).then(|| format!("there are over {MAX_DUE_TABLES}"));
         for table in captured {
@@ -183,20 +190,22 @@ impl Repairs {
             return Ok(false);
         }
 
-        // A task that has failed at this gap has reported it, and the reads replace that report. A read that fails
-        // reports its own table.
+        // An earlier run of the task may have failed at this gap and stored it as a difference. `resolve` ends that
+        // difference, because the reads take over. A read that fails raises a difference for its own table.
         self.config.warnings().resolve(&gap.key());
-        // An open read lacks the lost changes too, so it starts again.
+        // A read in progress lacks the lost changes too, so it starts again.
         queue.abandon_read();
         for table in captured {
             let cause = Cause::new(Effect::Differs, table, "gap", &gap.message);
+            // If the stream starts again, these reads stand in for its snapshot, so no size limit applies to them.
             self.report(queue, table, Cause { is_snapshot: gap.starts_again, ..cause });
         }
         Ok(true)
     }
 
-    /// Acts once on each restore or failover of the cluster. The offset may have outlived the last records of any topic,
-    /// and does not say which. So all of the `written` tables are reported. A new connector has written none.
+    /// Acts once on each restore or failover of the cluster, which `loss_id` identifies. The source offset may have
+    /// outlived the last records of any topic, and does not say which. So all of the `written` tables are reported. A
+    /// new connector has written none.
     ///
     /// The queue has both the loss id and the due reads, so one offset stores both or neither.
     pub(crate) fn report_loss(&mut self, queue: &mut Queue, loss_id: String, written: &[String]) {
@@ -204,14 +213,15 @@ impl Repairs {
             return;
         }
         queue.note_loss(loss_id);
-        // The topic may lack rows of an open read too.
+        // The topic may lack rows of a read in progress too, so that read starts again.
         queue.abandon_read();
         for table in written {
             self.report(queue, table, Cause::new(Effect::Differs, table, "loss", LOST_RECORDS));
         }
     }
 
-    /// Replaces the worker's difference for each recreated topic with those of its `captured` tables, which a read ends.
+    /// Reports the `captured` tables whose topics were deleted and created again. The worker has stored a difference
+    /// for each such topic. This replaces it with one for each table, which a read of that table ends.
     pub(crate) fn report_recreated(&mut self, queue: &mut Queue, topics: &[RecreatedTopic], captured: &[String]) {
         for table in captured {
             let Route::Topic(name) = route(&self.config, table) else { continue };
@@ -259,7 +269,7 @@ impl Repairs {
         (self.last_ddl.elapsed() >= QUIET_TIME || waited >= MAX_DELAY) && self.last_schedule.elapsed() >= QUIET_TIME
     }
 
-    /// Gives each due table a job, unless it is gone, must wait, or needs a user. `captured` lists the tables.
+    /// Queues a read of each due table, unless it is missing from `captured`, is rate-limited, or needs a user.
     pub(crate) fn schedule(&mut self, queue: &mut Queue, selection: &Selection, captured: &[String]) -> Result<()> {
         let now = Instant::now();
         self.last_schedule = now;
@@ -291,7 +301,8 @@ impl Repairs {
     }
 }
 
-/// Why a user must request a table's read.
+/// Why a user must request a table's read, or `None` if `auto.repair` may. `routes.obstacle` follows the table through
+/// the connector's transforms, and finds the cases in which a read would harm its topic or its copies.
 fn find_obstacle(routes: &Routes<'_>, selection: &Selection, table: &str) -> Result<Option<&'static str>> {
     let is_left_out = !selection.snapshots(table)?;
     Ok(routes.obstacle(table).or(is_left_out.then_some("`snapshot.include.collection.list` leaves it out")))

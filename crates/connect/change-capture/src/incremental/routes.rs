@@ -37,14 +37,15 @@ pub(crate) enum Route {
 /// Follows the topic of `SCHEMA.TABLE` through the connector's transforms.
 pub(crate) fn route(config: &Config, table: &str) -> Route {
     let (schema, name) = table.split_once('.').unwrap_or(("", table));
-    // `topic` becomes `None` when the route is unknown. The loop continues, because a later transform may be an
-    // outbox's.
+    // `topic` starts as the name that the connector gives the table's topic, and becomes `None` when the route is
+    // unknown. The loop then continues, because a later transform may be an outbox's.
     let mut topic = Some(topic(schema, name, config));
     for alias in config.list("transforms") {
         let key = |name: &str| config.text(&format!("transforms.{alias}.{name}")).trim();
         // The class's simple name, without its package and without `$Key` or `$Value`.
         let class = key("type").rsplit('.').next().unwrap_or_default().split('$').next().unwrap_or_default();
-        // These modes of `ExtractNewRecordState` drop a delete or turn it into an ordinary record.
+        // These modes of `ExtractNewRecordState` drop a delete or turn it into an ordinary record. A copy then keeps
+        // deleted rows on purpose, and a new read must not remove them.
         let keeps_deleted_rows = ["delete.tombstone.handling.mode", "delete.handling.mode"]
             .iter()
             .any(|mode| key(mode).starts_with("rewrite") || key(mode) == "drop");
@@ -62,6 +63,8 @@ pub(crate) fn route(config: &Config, table: &str) -> Route {
             }
             // `route.by.field` takes the topic from each record.
             _ if ROW_TRANSFORMS.contains(&class) && key("route.by.field").is_empty() && !keeps_deleted_rows => {}
+            // Any other transform may drop or route records. So may a `RegexRouter` whose predicate cannot be decided
+            // here.
             _ => topic = None,
         }
     }
@@ -96,7 +99,8 @@ impl<'a> Routes<'a> {
         Routes { config, tables }
     }
 
-    /// Why the copies of a table may have rows that a read of it lacks, and that must stay.
+    /// Why the copies of a table may have rows that a read of it lacks, and that must stay. `None` if a new read may
+    /// remove the rows that it lacks.
     pub(super) fn obstacle(&self, table: &str) -> Option<&'static str> {
         match route(self.config, table) {
             Route::Outbox => Some("the table is an outbox, whose events a read would publish again"),
@@ -108,7 +112,7 @@ impl<'a> Routes<'a> {
     }
 }
 
-/// Whether copies differ from their source on purpose.
+/// Whether copies differ from their source on purpose. `c`, `u` and `d` are the operations create, update and delete.
 pub(super) fn skips_changes(config: &Config) -> bool {
     config.list("skipped.operations").iter().any(|operation| matches!(*operation, "c" | "u" | "d"))
 }

@@ -89,7 +89,9 @@ impl Request {
         Ok(if named.is_empty() { tables.to_vec() } else { named.concat() })
     }
 
-    /// A job for each of the `captured` tables that it names.
+    /// A job for each of the `captured` tables that it names. A job is one table for the snapshot to read. Its `filter`
+    /// is an SQL condition on the rows, and its `surrogate_key` is a column by which to read a table without a usable
+    /// key.
     pub(crate) fn jobs(&self, config: &Config, captured: &[String]) -> Result<Vec<Job>> {
         let find = |name: &str| {
             let remedy = "name it with its schema, and check `table.include.list`";
@@ -108,7 +110,8 @@ impl Request {
                 jobs.push(Job { table, filter: filter.clone(), surrogate_key: key.clone(), ..Job::default() });
             }
         }
-        // The first condition for a table counts, so they are applied in reverse.
+        // A table's own condition overrides the filter for all tables. Its first one counts, so they are applied in
+        // reverse.
         for condition in self.additional_conditions.iter().flatten().rev() {
             let tables = find(&condition.data_collection)?;
             for job in jobs.iter_mut().filter(|job| tables.contains(&job.table)) {
@@ -116,8 +119,9 @@ impl Request {
             }
         }
 
-        // A job that replaces rows makes sinks remove the rows that it lacks, which an obstacle makes unsafe. That is
-        // an error if the signal demands `replace`. With `auto.repair` alone, the job just does not replace rows.
+        // A job that replaces rows makes sinks remove from their copies of the table the rows that it does not read. An
+        // obstacle is a reason why such rows must stay, such as a topic that other tables share. It is an error if the
+        // signal demands `replace`. With `auto.repair`, each job replaces rows unless it has an obstacle.
         if self.replace || config.flag(AUTO_REPAIR) {
             let routes = Routes::new(config, captured);
             for job in &mut jobs {
@@ -136,7 +140,7 @@ impl Request {
     }
 }
 
-/// The table with this name, or else those that match it as a pattern.
+/// The table with this name, or else those whose whole name matches it as a regular expression, ignoring case.
 fn select(name: &str, tables: &[String]) -> Result<Vec<String>> {
     let plain = name.trim().replace('"', "");
     // MySQL quotes with backticks, but a name can also contain them.

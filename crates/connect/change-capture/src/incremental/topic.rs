@@ -1,4 +1,5 @@
-//! Signals from partition 0 of a Kafka topic. A record's key is the `topic.prefix` of its connector.
+//! Signals from partition 0 of a Kafka topic. A signal is a JSON command to a connector, such as to start an
+//! incremental snapshot. Connectors can share the topic: a record's key is the `topic.prefix` of its connector.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,10 +26,11 @@ pub(crate) struct Position {
     topic: String,
     /// When the connector first read the topic, which need not have existed then. Older records are ignored.
     since_ms: i64,
+    /// The next offset to read.
     offset: i64,
 }
 
-/// A signal, and the position after it.
+/// A signal or the reason why its record is invalid, and the position after it.
 pub(crate) type Received = (Result<Signal>, Position);
 
 /// Where to start, if the channel is enabled.
@@ -88,6 +90,8 @@ async fn consume(
                 let signal = serde_json::from_slice(record.value.as_deref().unwrap_or_default());
                 let signal =
                     signal.map_err(|why| Error::data(format!("{partition} at offset {}: {why}", record.offset)));
+                // The receiver stores the position in the source offset, so that a restart continues after this signal.
+                // An invalid signal is sent as an error, and does not end the read.
                 if signals.send((signal, position.clone())).await.is_err() {
                     return Ok(());
                 }

@@ -10,6 +10,8 @@ use super::routes::{Route, route};
 
 /// The `tables` whose topics have had records. A table also counts if that cannot be checked.
 pub(crate) async fn written_tables(admin: &Admin, config: &Config, mut tables: Vec<String>) -> Vec<String> {
+    // `route` follows a table's topic through the connector's transforms. An outbox, whose rows are events for
+    // applications, and a table with an unpredictable route get no topic here, so they count as written.
     let topic_of = |table: &String| match route(config, table) {
         Route::Topic(topic) => Some(topic),
         Route::Outbox | Route::Unknown => None,

@@ -20,7 +20,8 @@ use super::wire::{Wire, if_available};
 
 pub(super) type BuildTimes = HashMap<Name, String>;
 
-/// When one or all of MySQL's partitioned tables were built. The binlog lacks a rebuild with `sql_log_bin=0`.
+/// When one or all of MySQL's partitioned tables were built. A new time reveals a rebuild with `sql_log_bin=0`, which
+/// the binlog lacks. The result is empty for MariaDB.
 pub(super) async fn build_times(server: &Server, wire: &mut Wire, only: Option<&Name>) -> Result<BuildTimes> {
     let sql = format!(
         "SELECT table_schema, table_name, create_time FROM information_schema.tables
@@ -65,24 +66,31 @@ impl Altered {
     }
 }
 
-/// The stored names of the tables and databases with DDL after `start`, each with whether it was altered or renamed, and
-/// the end of the binlog.
+/// Reads the binlog from `start` to its current end, and returns the tables and databases that its DDL statements
+/// name, with that end. The names are in lower case if the server ignores case. A name's flag is true if a statement
+/// has altered or renamed it, and false if it was only created or dropped.
 pub(super) async fn ddl_since(capture: &mut Capture, start: &Position) -> Result<(HashMap<Name, bool>, Position)> {
     let mut found = HashMap::new();
     let end = capture.server.end(&mut capture.catalog.wire).await?;
+    // `order` is the number of the binlog file and the position within it.
     if end.order() <= start.order() {
         return Ok((found, start.clone()));
     }
 
-    // With the replica id 0, this reader does not displace the task's stream.
+    // The server disconnects a reader when another one connects with the same replica id. The id 0 does not displace
+    // the task's own binlog stream.
     let replica_id = 0;
+    // Without GTIDs, the binlog is read from the position `start`.
     let gtids = None;
     let mut binlog = Binlog::open(&capture.server, replica_id, start, gtids).await?;
     while binlog.position.order() < end.order() {
         let event = binlog.next().await?;
-        // Most query events only begin a transaction, and need no parsing.
+        // Most query events only begin a transaction, and need no parsing. The statement's text ends the event, and
+        // follows the NUL after the database's name.
         if event.kind == Kind::Query && !event.body.ends_with(b"\0BEGIN") {
             let query = Query::parse(&event).ok_or_else(|| malformed("a statement"))?;
+            // `decode` looks up the statement's character set in the catalog, and returns the text and its
+            // classification.
             if let (_, Statement::Ddl(ddl)) = query.decode(&mut capture.catalog).await? {
                 for name in ddl.names {
                     *found.entry(capture.server.stored_name(name)).or_default() |= ddl.action == Action::Alter;

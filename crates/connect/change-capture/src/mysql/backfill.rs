@@ -7,6 +7,9 @@
 //! A table without a key is read by one query, in one view. The position of that view lies between the ends of the binlog
 //! before and after its start. So the read starts again if the table has a change in between, which the view may or may not
 //! have. If that keeps happening, a short lock of the table keeps its commits out of that time.
+//!
+//! A job is a request to read one table. A copy is a table that a sink builds from the events. If a job `replaces`
+//! rows, its events carry the id of its read, and at the read's end the copies remove the rows that it has not sent.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -69,7 +72,7 @@ struct Reader {
 pub(super) struct Backfill {
     /// The end of the last streamed transaction. At the start, it is the end of the binlog.
     pub streamed: Position,
-    /// The position of a view in MariaDB can include an XA commit that is not yet visible.
+    /// The ids of streamed XA commits. The position of a view in MariaDB can include one that is not yet visible.
     xa_commits: VecDeque<String>,
     reader: Option<Reader>,
     next_attempt: Instant,
@@ -114,8 +117,10 @@ impl Backfill {
     pub(super) async fn signal(&mut self, capture: &mut Capture, signal: Result<Signal>) -> Result<()> {
         let Capture { catalog, queue, settings, host, .. } = capture;
         let captured = async { Ok(catalog.tables().await?.iter().map(Name::to_string).collect()) };
+        // `obey` returns whether the open chunk must be dropped. It only warns of an invalid signal.
         if queue.obey(signal, captured, &settings.config).await? {
             self.reader = None;
+            // This clears the detail in the task's status that says why the next chunk is delayed.
             host.set_detail(DELAY_DETAIL, serde_json::Value::Null);
         }
         Ok(())
@@ -138,6 +143,7 @@ impl Backfill {
         let is_unclear = |reader: &mut Reader| {
             reader.key.is_empty() && reader.chunk.as_ref().is_some_and(|chunk| chunk.end != Position::default())
         };
+        // A change that the view has leaves the chunk as it is.
         if self.has_read(table) {
             return;
         } else if self.reader.take_if(|reader| reader.table.id == table.id && is_unclear(reader)).is_some() {
@@ -213,6 +219,7 @@ impl Backfill {
             return Ok(true);
         };
         let requested_ms = job.requested_ms;
+        // The saved end counts only if it was read after the request. Otherwise the server is queried again.
         let (_, end) = match &mut self.start {
             Some(start) if Some(start.0) > requested_ms => start,
             outdated => {
@@ -247,7 +254,8 @@ impl Backfill {
         let may_lock = capture.settings.config.text("snapshot.locking.mode") != "none";
         let mut lock = None;
         if reader.key.is_empty() && may_lock && self.restarts > MAX_RESTARTS_WITHOUT_LOCK {
-            // The lock ends with its connection.
+            // Only this table's commits are blocked. The result is a connection, whose lock ends when it is dropped. It
+            // is `None` if the user may not lock or the lock does not come in time, and the read then runs without.
             let may_lock_server = false;
             lock = view::lock(&server, std::slice::from_ref(&reader.table.definition.name), may_lock_server).await?;
         }
@@ -280,14 +288,16 @@ impl Backfill {
 
         let mut source = capture.snapshot_source(INCREMENTAL);
         let earlier = &capture.queue.progress;
-        // Another order means that the table has started again.
+        // `order` identifies the sort order of the key. Another one means that the table has started again.
         let earlier_rows = if earlier.order == progress.order { earlier.rows } else { 0 };
         if capture.is_full() {
             capture.flush().await?;
         }
 
+        // `take(None)` returns all rows that no change has replaced, in order.
         for ((cells, bytes), rows) in window.take(None).into_iter().zip(earlier_rows + 1..) {
             capture.batch_bytes += bytes;
+            // If the job replaces rows, `part` is the header that marks the row as part of that read.
             source.part = capture.queue.count_row();
             // `r` is Debezium's operation for a row of a snapshot.
             capture.events.row("r", table, &cells, &source)?;
@@ -369,7 +379,8 @@ pub(super) fn key(definition: &Definition, job: &Job) -> Result<Vec<usize>> {
 }
 
 impl Reader {
-    /// Connects, and checks the job's table, filter and key. It begins the read if the job replaces rows.
+    /// Connects, and checks the job's table, filter and key. If the job replaces rows, this also gives its read an id,
+    /// or continues with the id that it has.
     async fn open(capture: &mut Capture, job: &Job) -> Result<Reader> {
         let gone = || Error::data(GONE);
         let name =
@@ -392,10 +403,12 @@ impl Reader {
         let filter = format!("({filter}\n)");
         let table = capture.table(definition)?;
         let definition = &table.definition;
-        // In a table without a key, copies can distinguish new rows from old ones only at the end of a read.
+        // Without a key, copies can distinguish new rows from old ones only at the end of a read. The empty key makes
+        // one query read the whole table.
         let key = if job.replaces && !table.has_key() { Vec::new() } else { key(definition, job)? };
 
-        // A job with a cause comes from `auto.repair`, which does not read large tables.
+        // A job with a cause was requested by the connector itself, for `auto.repair`. `check_size` can reject its
+        // table as too large.
         if job.cause.is_some() {
             let sql = format!("SELECT data_length FROM information_schema.tables WHERE {}", name.condition());
             let [bytes] = wire.row(&sql).await?;
@@ -403,17 +416,18 @@ impl Reader {
         }
         if job.replaces {
             let columns = Vec::from_iter(definition.columns.iter().map(|column| (&column.name, &column.declared)));
-            // The text identifies the definition. If it changes, the read starts again.
+            // The text identifies the definition. The read starts again with a new id if it changes, and always for a
+            // table without a key.
             capture.queue.begin_read(&format!("{key:?} {columns:?}"), table.has_key())?;
         }
 
         if key.is_empty() {
-            // The one query may run for any time. But while it waits for Kafka, it must not keep its table from DDL for
-            // long.
+            // The one query may run for any time, but it blocks DDL on its table. So the server must end it if the task
+            // takes no rows for 10 seconds, as while it waits for Kafka.
             let limit = if capture.server.is_mariadb { "max_statement_time" } else { "max_execution_time" };
             wire.query(&format!("SET {limit} = 0, net_write_timeout = 10")).await?;
         } else if definition.key.is_empty() {
-            // The key is a surrogate. Chunks would skip rows if it had nulls or duplicates.
+            // The key is the signal's `surrogate-key`. Chunks would skip rows if it had nulls or duplicates.
             let column = identifier(&definition.columns[key[0]].name);
             let sql = format!("SELECT COUNT(*) = COUNT(DISTINCT {column}) FROM {} WHERE {filter}", name.sql());
             wire.query("START TRANSACTION READ ONLY").await?;
@@ -440,7 +454,7 @@ impl Reader {
         let select = match &mut self.scan {
             Some(select) => select,
             none => {
-                // All rows, in no order.
+                // All rows, in no order. Only the columns of a user's own query have to be matched by name.
                 let sql = Order { table: &self.table, key: &[] }.query("TRUE", "");
                 let is_custom_query = false;
                 none.insert(Select::start(&mut self.wire, &sql, &self.table, is_custom_query).await?)
@@ -480,6 +494,7 @@ impl Reader {
         let order = Order { table, key: &self.key };
         let mut progress = capture.queue.progress.clone();
         let mut cells = Vec::new();
+        // The queries select the table's columns in order, so they need not be matched by name.
         let is_custom_query = false;
 
         // At the start, or if the key's order has changed, the table starts again. Its largest key bounds the read,
@@ -495,6 +510,7 @@ impl Reader {
             }
         }
 
+        // A bound without a key is `TRUE`, as for the start of the first chunk.
         let from = order.bound(">", progress.last.as_ref());
         let to = order.bound("<=", progress.maximum.as_ref());
         let sql = format!("{} LIMIT {}", order.query(&format!("{from} AND {to} AND {filter}"), ""), self.limit);

@@ -19,7 +19,7 @@ const COM_BINLOG_DUMP_GTID: u8 = 0x1e;
 const HEADER_BYTES: usize = 19;
 /// The position of a file's first event, after the magic number.
 pub(super) const FIRST_POSITION: u64 = 4;
-/// The CRC-32 of any bytes that end with their own.
+/// The CRC-32 of any bytes that are followed by their own CRC-32. An event with an intact checksum has this one.
 const CRC_RESIDUE: u32 = 0x2144_df1c;
 const IGNORABLE_FLAG: u64 = 0x80;
 const DECOMPRESSED_BYTES: usize = 8 << 10;
@@ -146,13 +146,15 @@ pub(super) struct Binlog {
 }
 
 impl Binlog {
-    /// Starts after `gtids`, or else at `start`. With the replica id 0, it does not displace another reader.
+    /// Starts after `gtids`, or else at `start`. The server ends an earlier stream that has the same `replica` id,
+    /// unless that id is 0.
     pub(super) async fn open(
         server: &Server,
         replica: u32,
         start: &Position,
         gtids: Option<&GtidSet>,
     ) -> Result<Binlog> {
+        // A connection for this purpose does not run `database.initial.statements`.
         let mut wire = server.connect_for(Purpose::Binlog).await?;
         // Declare that this replica understands checksums and MariaDB's GTID events (capability 4), and request
         // heartbeats. Newer MySQL versions read the `source_` variables.
@@ -175,14 +177,15 @@ impl Binlog {
             request.put_u32_le(set.len() as u32);
             wire.command(COM_BINLOG_DUMP_GTID, &[request, set].concat()).await?;
         } else {
-            // MariaDB takes the GTIDs from a session variable.
+            // MariaDB takes the GTIDs from a session variable, and then ignores the file and the position. In strict
+            // mode, a GTID that its binlog lacks is an error.
             if let Some(gtids) = gtids {
                 let state = super::wire::literal(&gtids.to_string());
                 wire.query(&format!("SET @slave_connect_state = {state}, @slave_gtid_strict_mode = 1")).await?;
             }
             // COM_BINLOG_DUMP: the position, the flags, the replica's id, and the file name.
             request.put_u32_le(pos.unwrap_or(0).max(FIRST_POSITION as u32));
-            // MariaDB's flag 2 requests the statement of each change.
+            // MariaDB's flag 2 requests the statement of each change, which `include.query` needs.
             request.put_u16_le(if server.is_mariadb && server.settings.includes_query { 2 } else { 0 });
             request.put_u32_le(replica);
             request.extend(start.file.bytes());
@@ -192,7 +195,8 @@ impl Binlog {
         let mut binlog =
             Binlog { wire, position: Position::default(), has_checksums: false, crc: Crc::new(), payload: None };
         // The first format event says whether events have checksums, and identifies the file. Then skip the events
-        // before `start`, if the server has begun earlier.
+        // before `start`, if the server has begun earlier. `order` is the file's number and the position in it. Within
+        // a compressed transaction, `position` is already at its end, so its remaining events must be skipped too.
         while binlog.next().await?.kind != Kind::Format {}
         while gtids.is_none() && (binlog.position.order() < start.order() || binlog.is_in_payload()) {
             binlog.next().await?;
@@ -217,6 +221,7 @@ impl Binlog {
                 return Ok(event);
             }
 
+            // `piece` reads the first part of a packet, and `complete` the rest of it.
             let mut packet = self.wire.piece().await?;
             // A packet with an event starts with 0, and its sixth byte is the event's type. Type 40 is a compressed
             // transaction, which is read in pieces.
@@ -278,6 +283,7 @@ impl Binlog {
                 // The fields are the size (1), the algorithm (2) and the decompressed size (3), and 0 ends them. The
                 // algorithm 255 means no compression, and the other one is zstd.
                 let mut fields = [0; 4];
+                // Each field has a type and a length-prefixed value. `packed` reads a length-encoded integer.
                 while let field @ 1.. = input.packed()? {
                     *fields.get_mut(field)? = Input(input.string()?).packed()?;
                 }

@@ -2,6 +2,8 @@
 //!
 //! A view is a transaction that sees everything before a binlog position, and a cursor is the progress of a snapshot. A
 //! copy is a table that a sink builds from the events. `auto.repair` reads a table again when its copies may differ.
+//! A difference is a stored warning that they may. A report to `repairs` adds the table to `queue` for such a read, or
+//! else leaves the read to the user.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -54,7 +56,8 @@ pub(super) struct Capture {
     /// The tables that wait for an incremental snapshot.
     pub queue: Queue,
     pub repairs: Repairs,
-    /// With `auto.repair`, the end of the binlog when the task resumed. An earlier run may have written the changes before it.
+    /// With `auto.repair`, the end of the binlog when the task resumed. An earlier run may have written the
+    /// changes before it.
     pub repeats_until: Position,
     /// The signals from Kafka.
     pub signals: Option<mpsc::Receiver<Received>>,
@@ -160,15 +163,17 @@ impl Capture {
         let tables = Box::pin(self.check(is_takeover)).await?;
 
         // A loss id identifies a restore or a failover of the Kafka cluster, which may have lost the last records of
-        // any table. Without an offset, only the tables whose topics have had records are affected.
+        // any table. Without an offset, only the tables whose topics have had records are affected. `streams` is false
+        // only for `snapshot.mode=initial_only`.
         if let Some(loss_id) = self.host.loss_id().filter(|_| settings.streams()) {
             let mut written = Vec::from_iter(tables.iter().map(|(name, _)| name.to_string()));
-            // Without a client, no table is known to be new.
+            // `reader` is a Kafka client. Without one, the topics cannot be checked, so all tables count as affected.
             if previous.is_none()
                 && let Ok(admin) = self.host.reader()
             {
                 written = Box::pin(incremental::written_tables(&admin, &settings.config, written)).await;
             }
+            // This does nothing if the queue has recorded this loss id already.
             self.repairs.report_loss(&mut self.queue, loss_id, &written);
         }
 
@@ -182,9 +187,11 @@ impl Capture {
             if gap.kind != ErrorKind::Fatal {
                 return Err(gap);
             }
+            // `starts_again` means that the stream can continue only after a new snapshot, and not at its offset.
             let lost = Gap { subject: "binlog", message: gap.message.clone(), starts_again: true };
             if !settings.starts_again_after_gap() {
-                // A reset of the offsets removes all other evidence of the gap.
+                // A reset of the offsets removes all other evidence of the gap, so `raise` stores it as a difference of
+                // the copies. `None` adds no reason why `auto.repair` has not read the tables.
                 lost.raise(&settings.config, None);
                 return Err(Error { message: format!("{gap}. {NEW_SNAPSHOT}"), ..gap });
             }
@@ -198,14 +205,16 @@ impl Capture {
             self.repeats_until = server.end(&mut self.catalog.wire).await?;
         }
 
-        // After a gap, the rest of the old offset does not apply either. Added tables matter only after a finished
-        // snapshot, because an unfinished one starts again when the lists change.
+        // After a gap, the rest of the old offset does not apply either. Tables that were added to the include and
+        // exclude lists matter only after a finished snapshot, because an unfinished one starts again when these
+        // change.
         let previous = previous.filter(|_| stored.is_some());
         if let Some(previous) =
             previous.as_ref().filter(|_| stored.as_ref().is_some_and(|stored| stored.snapshot.is_none()))
         {
             coverage::report_added(self, previous, &tables).await?;
         }
+        // A changed configuration can give a table's keys or values another form than its earlier events have.
         if let Some(previous) = &previous {
             let names = tables.iter().map(|(_, names)| names);
             formats::report_changed(previous, &settings.config, names, &mut self.repairs, &mut self.queue)?;
@@ -217,6 +226,7 @@ impl Capture {
 
         match stored {
             Some(offset) => Box::pin(self.resume(offset)).await?,
+            // Debezium's modes `recovery` and `schema_only_recovery` only continue from an offset.
             None if mode.ends_with("recovery") => {
                 return Err(Error::fatal("there is no offset to recover; change `snapshot.mode`"));
             }
@@ -255,6 +265,7 @@ impl Capture {
             self.topics.add(None, &name.database, &name.table, &settings.config)?;
             let columns = self.describe(name).await?.unwrap_or_default().columns;
             names.push(Names::new(&name.database, &name.table, columns.iter().map(|column| &column.name)));
+            // `width` is in bytes, so this is a signed TINYINT.
             let is_tiny = |column: &Column| column.sql == SqlType::Integer { width: 1, is_unsigned: false };
             if is_takeover && settings.config.text("tinyint.handling.mode") == "int8" && columns.iter().any(is_tiny) {
                 let message =
@@ -328,6 +339,7 @@ impl Capture {
         if let Some(cursor) =
             offset.snapshot.as_mut().filter(|cursor| cursor.selection != snapshot::selection(&self.settings.config))
         {
+            // Debezium's offsets lack the identity of the binlog file.
             let is_inherited = offset.position.file_id.is_none() && self.settings.streams();
             if self.settings.takes_snapshot() && (is_inherited || !cursor.table.is_empty()) {
                 self.report_restart("snapshot", "Debezium began it, or an include or exclude list has changed")?;

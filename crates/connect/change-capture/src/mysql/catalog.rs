@@ -39,7 +39,7 @@ impl Display for Name {
     }
 }
 
-/// The number of a time type is that of its digits after the point.
+/// A column's type. An integer's `width` is in bytes, and the number of a time type is its digits after the point.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum SqlType {
     Integer {
@@ -81,7 +81,7 @@ pub(super) struct Column {
     pub length: Option<usize>,
     /// The values of an ENUM or a SET.
     pub labels: Vec<String>,
-    /// The type according to a table map, where `declared` is missing or may be newer.
+    /// The type according to the binlog's table map event, where `declared` is missing or may be newer.
     pub logged: Option<String>,
     /// The type as DDL has it. The binlog lacks this field and the following ones.
     pub declared: String,
@@ -177,6 +177,8 @@ impl Catalog {
             let name = Name { database, table };
             if settings.captures(&name)? {
                 check_kind(&name, &kind)?;
+                // This fails if another table has the same topic. `None` stands for the OID, which only PostgreSQL's
+                // tables have.
                 topics.add(None, &name.database, &name.table, &settings.config)?;
                 names.push(name);
             }
@@ -197,12 +199,14 @@ impl Catalog {
         Ok(!self.wire.query(&sql).await?.is_empty())
     }
 
-    /// Returns `None` if the table does not exist, or if the user may not read all of it.
+    /// Reads a table's current definition. Returns `None` if the table does not exist, or if the user may not read all
+    /// of it. Fails for a system-versioned table, and for a column type that is not supported.
     pub(super) async fn describe(&mut self, name: &Name) -> Result<Option<Definition>> {
         let condition = name.condition();
         let show = format!("SHOW CREATE TABLE {}", name.sql());
         let shown = self.wire.row(&show).await;
-        // The errors 1044 and 1142 deny access to the database and to the table.
+        // The errors 1044 and 1142 deny access to the database and to the table. The report names the missing GRANT.
+        // `if_available` then turns these errors into `None`, as it does for a missing table.
         if shown.as_ref().is_err_and(|error| matches!(code(error), Some(1044 | 1142))) {
             super::coverage::report_unreadable(&self.server.settings, name)?;
         }
@@ -215,6 +219,7 @@ impl Catalog {
         let [kind, engine, rows, collation, created] = self.wire.row(&sql).await?;
         check_kind(name, &kind)?;
 
+        // `rows` returns a NULL as an empty string, so the query also selects whether the default is NULL.
         let sql = format!(
             "SELECT column_name, column_type, is_nullable, character_set_name, collation_name, column_default,
                 column_default IS NULL, column_key, extra
@@ -229,7 +234,8 @@ impl Catalog {
                 Error::fatal(format!("the type {declared} of {name} is not supported; change it, or exclude the table"))
             };
             let (sql, length) = parse_type(&declared).ok_or_else(unknown)?;
-            // Any collation of the column's character set serves to load that set.
+            // Any collation of the column's character set serves to load that set. A column that is not text has no
+            // character set, and gets UTF-8 as a placeholder.
             let id = self.collations.iter().find(|(_, known)| known.0 == charset).map(|(id, _)| *id);
             // Without a primary key, the server also shows a unique NOT NULL key as `PRI`.
             if role == "PRI" {
@@ -255,8 +261,9 @@ impl Catalog {
             });
         }
 
-        // The key's index comes first, so a column's first row gives its place in the key. In a row of SHOW INDEX,
-        // index 4 is the column's name, and 7 the length of the indexed prefix.
+        // `key` is in the order of the table's columns, and needs that of the key's index. SHOW INDEX lists that index
+        // first, so a column's first row gives its position. In a row, index 4 is the column's name, and 7 the length
+        // of the indexed prefix. `shared_sort_by_key` is a `sort_by_key` that compiles to less code.
         let indexed = if_available(self.wire.rows::<8>(&format!("SHOW INDEX FROM {}", name.sql())).await)?;
         key.shared_sort_by_key(|index| indexed.iter().flatten().position(|row| row[4] == columns[*index].name));
         for column in &mut columns {

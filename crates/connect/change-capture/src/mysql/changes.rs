@@ -1,8 +1,9 @@
 //! Turns the events of a committed transaction into records. An error of the kind `Data` is a change that it cannot read.
 //!
 //! A copy is a table that a sink builds from the records. If DDL may have changed rows without events, `auto.repair`
-//! reads the table again, or a condition reports that copies differ. A stored name is in lower case if the server
-//! ignores case.
+//! reads the table again, or a condition (a problem in the cluster's health report) says that copies differ. A column
+//! id stays with its column through a rename, so that a copy can follow it. A stored name is in lower case if the
+//! server ignores case.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,6 +30,7 @@ use crate::debezium::selection::is_work_table;
 use crate::debezium::time::SECOND_US;
 use crate::incremental::{Cause, Effect, KEY_DEFAULT};
 
+/// The code of the row event that has only the changed parts of JSON values.
 const PARTIAL_UPDATE_ROWS: u8 = 39;
 const USE_ROWS: &str = "give all sessions binlog_format = ROW";
 const CHANGED_ROWS: &str = "DDL may have changed or removed rows without records";
@@ -60,6 +62,7 @@ pub(super) struct Changes<'a> {
     is_source_excluded: bool,
     /// The checksum of the transaction's rows so far. After a failover, it identifies the same row on another server.
     crc: flate2::Crc,
+    /// The value of `crc` in the low half, and the number of its bytes in the high half.
     checksum: u64,
 }
 
@@ -119,7 +122,7 @@ impl<'a> Changes<'a> {
             let remedy = format!("To continue without this change, set `{FAILURE_MODE}=warn`, and take a snapshot");
             return Err(Error::fatal(format!("cannot capture the change at {place}: {error}. {remedy}")));
         }
-        // The affected table may be unknown, so the difference names none for a snapshot.
+        // `None` is the table whose snapshot would repair the copy. The affected table may be unknown here.
         settings.config.warnings().copy_differs(
             FAILURE_MODE,
             None,
@@ -157,6 +160,8 @@ impl<'a> Changes<'a> {
                 }
             }
             _ if is_repeated => {}
+            // The statement is the end of the body, after a NUL. BEGIN needs no handling, because `begin` has started
+            // the transaction.
             Kind::Query if !event.body.ends_with(b"\0BEGIN") => Box::pin(self.statement(event)).await?,
             Kind::Incident => return Err(Error::data("the server reports that its binlog lacks changes")),
             Kind::Unknown => return Err(Error::data(format!("the event type {} is not supported", event.code))),
@@ -183,8 +188,9 @@ impl<'a> Changes<'a> {
 
         let is_captured = settings.captures(&name)?;
         let has_signals = settings.signal_table.as_ref() == Some(&name);
-        // The rows of a restored table may have other types, so they must announce its read. `examine` reports the
-        // table if no statement in the binlog explains its creation time, which the stream must have passed.
+        // `examine` requests a new read of a table whose creation time no statement in the binlog explains, as after a
+        // restore from a dump. The stream must have passed that time. The check precedes the rows, because they may
+        // have other types and so must announce that read.
         if let Some(table) =
             current.as_ref().filter(|table| is_captured && table.created < self.source.time_us / SECOND_US)
         {
@@ -204,7 +210,8 @@ impl<'a> Changes<'a> {
         };
 
         // The binlog may lack the names of the columns, which then come from the schema history. An error of the kind
-        // `Data` is kept until a row needs the table.
+        // `Data` is kept until a row needs the table. `known` has the columns that the catalog has shown, which add
+        // what the event lacks.
         let definition = match history::name_columns(capture, &mut map, &name, current.as_ref(), &self.source).await {
             Ok(()) => map.define(&mut capture.catalog, capture.known.get(&name).map_or(&[], Vec::as_slice)).await,
             Err(error) if error.kind == ErrorKind::Data => Err(error),
@@ -234,6 +241,7 @@ impl<'a> Changes<'a> {
             return Ok(());
         }
 
+        // `images` are the bytes of the rows, and `is_full` says that they have all of the table's columns.
         let (images, is_full) = rows::images(event, op, mapped.layouts.len()).ok_or_else(corrupt)?;
         if event.code == PARTIAL_UPDATE_ROWS {
             return Err(Error::data(
@@ -274,15 +282,17 @@ impl<'a> Changes<'a> {
             };
 
             self.source.row = row;
-            // Before `repeats_until`, an earlier run may have written this row too, and a copy without a key would have
-            // it twice. No report is needed if the table's events already have a read header (`part_of`).
+            // With `auto.repair`, `repeats_until` is the end of the binlog when the task resumed. An earlier run may
+            // have written the rows before it, and a copy without a key would have them twice. No report is needed if
+            // the table's events already have a `part`: the header which says that a new read of the table is due or
+            // running, or that a new key was reported.
             let may_repeat = !table.has_key() && self.end.order() <= capture.repeats_until.order();
             if may_repeat && mapped.is_captured && capture.queue.part_of(&table.id).is_none() {
                 capture.repairs.report_repeats(&mut capture.queue, &table.id);
             }
 
-            // If the running read of a table without a key already has this change, the change counts as one before
-            // that read.
+            // If the running read of a table without a key already has this change, the change is marked `Due`, like
+            // one from before that read. That tells a sink that the read sends the row again.
             let has_read = self.backfill.has_read(table);
             self.source.part = capture.queue.part_of(&table.id).map(|part| if has_read { Part::Due } else { part });
             match op {
@@ -370,6 +380,8 @@ impl<'a> Changes<'a> {
                     if self.capture.events.envelopes.skips("t") {
                         self.report_ddl(&name, "truncate", SKIPPED_TRUNCATE, &sql, Effect::Differs).await?;
                     }
+                    // This drops the chunk that an incremental snapshot has read of the table. Only a rename would make
+                    // it start the table again.
                     let is_rename = false;
                     self.backfill.invalidate(&mut self.capture.queue, &name, is_rename);
                     let mut mapped = self.maps.values().filter_map(|(_, mapped)| mapped.as_ref()?.table.as_ref().ok());
@@ -425,7 +437,8 @@ impl<'a> Changes<'a> {
             tracing::warn!(prefix = settings.config.text("topic.prefix"), table = %name, position, "{problem}");
         }
         let message = format!("{problem} (first at {position})");
-        // A name without a table stands for a whole database. `auto.repair` reads its tables when they return.
+        // A name without a table stands for a whole database. `auto.repair` reads its tables when they return. Without
+        // it, the difference is reported with `None`, because no single table's snapshot repairs it.
         if name.table.is_empty() && !self.capture.repairs.is_automatic() {
             settings.copy_differs(name, kind, None, message);
             return Ok(());
@@ -442,9 +455,8 @@ impl<'a> Changes<'a> {
             return columns.replace(name, &Parsed::new(sql, server.is_mariadb).moved_names(), self.source.time_us);
         }
 
-        // The statement need not spell a name as the events do. The best source comes first. The catalog may be ahead of the stream.
-        // `spellings` collects the table's column names from its table maps and the schema history, or else from the
-        // catalog.
+        // The statement need not spell a name as the events do. `spellings` collects the table's column names from its
+        // table maps and the schema history. The catalog is the last resort, because it may be ahead of the stream.
         let is_same = |other: &Name| server.stored_name(other.clone()) == *name;
         let tables = self.maps.values().filter_map(|(_, mapped)| mapped.as_ref()?.table.as_ref().ok());
         let mapped = tables.filter(|table| is_same(&table.definition.name)).flat_map(|table| &table.definition.columns);
@@ -521,20 +533,22 @@ impl<'a> Changes<'a> {
     async fn ddl(&mut self, ddl: &Ddl, sql: &Text) -> Result<()> {
         let server = self.capture.server.clone();
         let settings = self.capture.settings.clone();
-        // Column ids let a copy follow a statement that only renames columns. They are not kept if MariaDB logs each
-        // ALTER twice.
+        // Column ids let a copy follow a statement that only renames columns. A renamed column does not keep its id if
+        // MariaDB logs each ALTER twice.
         let has_ids = server.variable("binlog_alter_two_phase") != "ON";
         let is_followed = has_ids && Parsed::new(sql, server.is_mariadb).only_renames_columns();
 
-        // `first` is the table of an ALTER. If it reuses the name of an earlier column, a copy still has the old values
-        // there.
+        // `first` is the table of an ALTER. If that adds a column with the name of an earlier one, a copy still has the
+        // old values there.
         let first = ddl.names.first().filter(|_| ddl.action == Action::Alter);
         let mut changes_rows =
             ddl.changes_rows || first.is_some_and(|name| self.capture.columns.reuses_name(name, sql));
+        // The events of a table without a primary key are keyed by a unique index. If that changes, later events do not
+        // match the rows in a copy, which counts as changed rows.
         if let Some(name) = first.filter(|_| ddl.changes_index && !changes_rows) {
             match self.changes_key(name).await? {
-                // Without `auto.repair`, the events say that a condition reports the new key, so that copies raise none
-                // of their own.
+                // Without `auto.repair`, `report_ddl` below raises a condition. `note_new_key` makes the table's later
+                // events say so in a header, so that sinks raise none of their own.
                 Some(true) if !self.capture.repairs.is_automatic() => {
                     self.capture.queue.note_new_key(&name.to_string());
                     changes_rows = true;
@@ -555,11 +569,13 @@ impl<'a> Changes<'a> {
         }
 
         for name in ddl.names.iter().filter(|_| changes_rows) {
-            // A name without a table stands for a database.
+            // A name without a table stands for a database. It has no copies if `table.include.list` names only tables
+            // of other databases.
             let has_copies = match name.table.is_empty() {
                 true => settings.captures_database(name)? && settings.may_list_tables_of(&name.database),
                 false => settings.captures(name)?,
             };
+            // With `Effect::Followed`, only the copies that ignore column ids differ, so only `auto.repair` acts.
             if has_copies {
                 self.report_ddl(
                     name,
@@ -586,6 +602,8 @@ impl<'a> Changes<'a> {
             let is_captured = is_in_database && (name.table.is_empty() || settings.captures(name)?);
             if settings.config.flag("include.schema.changes") && (is_captured || (is_in_database && has_all_tables)) {
                 let is_dropped = ddl.action == Action::Drop && !name.table.is_empty();
+                // The record describes the table as this statement has left it. `definition_after` gives `None` if that
+                // is unknown, as when later DDL may have changed the table.
                 let definition = match is_captured && !is_dropped && !name.table.is_empty() {
                     true => schema_changes::definition_after(capture, name, &self.source).await?,
                     false => None,
@@ -603,18 +621,24 @@ impl<'a> Changes<'a> {
                 continue;
             }
 
+            // An incremental snapshot drops the rows that it has read of the table but not emitted. After a rename, it
+            // starts the table again.
             self.backfill.invalidate(&mut capture.queue, name, ddl.renames);
+            // A migration may still be running, so this postpones the reads of `auto.repair` for a few seconds.
             capture.repairs.note_ddl();
-            // A dropped database stays remembered, because each of its tables can return later.
+            // Copies may still have the rows of an earlier table with this name, or of a dropped database. A new
+            // database is not reported: its drop stays remembered, because each of its tables can return later.
             if ddl.action == Action::Create && !name.table.is_empty() {
                 capture.repairs.report_new(&mut capture.queue, &name.to_string());
             }
             // The binlog can lack the changes that a foreign key cascades. That fails the task or warns, as configured.
             capture.server.check_cascades(name, sql)?;
+            // A BOOLEAN column is captured as an integer, which can differ from Debezium.
             if ddl.has_boolean {
                 capture.warn_of_booleans(name);
             }
-            // An unread table may now have a name that the snapshot has passed, so the snapshot goes back to that name.
+            // An unfinished snapshot reads the tables in the order of their names, and `cursor` is its progress. A
+            // rename can give an unread table a name that it has passed, so it goes back to that name.
             if let Some(cursor) =
                 capture.offset.snapshot.as_mut().filter(|cursor| ddl.renames && name.to_string() <= cursor.table)
             {

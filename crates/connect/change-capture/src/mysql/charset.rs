@@ -15,15 +15,17 @@ pub(super) enum Charset {
     /// The function reads a code unit in the character set's byte order.
     Utf16(fn([u8; 2]) -> u16),
     Utf32,
-    /// The character of each big-endian code, and whether they include ASCII.
+    /// The character of each code, whose bytes are read as a big-endian number. The flag says that the codes below 128
+    /// are those of ASCII, so that ASCII text needs no conversion.
     Table(Arc<HashMap<u32, char>>, bool),
 }
 
 impl Charset {
     /// Loads a character set. For one that is not Unicode, the server converts every possible code, with one query for
-    /// each length. `width` is the length of the longest code.
+    /// each length. `width` is the number of bytes in the longest code.
     pub(super) async fn load(wire: &mut Wire, name: &str, width: usize) -> Result<Charset> {
-        // `longer` selects the codes of more than two bytes.
+        // `longer` is the SQL that selects the codes of more than two bytes. It reads the table `byte`, which the query
+        // below fills with the numbers 0 to 255.
         let longer = match (name, width) {
             ("utf8" | "utf8mb3" | "utf8mb4" | "binary", _) => return Ok(Charset::Utf8),
             ("ucs2" | "utf16", _) => return Ok(Charset::Utf16(u16::from_be_bytes)),
@@ -42,8 +44,9 @@ impl Charset {
         let mut table = HashMap::from([(u32::from(b'?'), '?')]);
         let name = identifier(name);
         let bytes = Vec::from_iter((0..256).map(|byte| format!("SELECT {byte}"))).join(" UNION ALL ");
-        // A set of width 1 needs only the first query, and one of width 2 the first two. The length check drops invalid
-        // codes.
+        // A set of width 1 needs only the first query, and one of width 2 the first two. A code of several bytes starts
+        // with a byte above 128. `CHAR(n)` gives the bytes of a code, and `CHAR(n USING ...)` gives null or fewer bytes
+        // if they are invalid in the set, so the length check drops those codes.
         for codes in ["n FROM byte", "a.n * 256 + b.n FROM byte a, byte b WHERE a.n > 128", longer].iter().take(width) {
             let sql = format!(
                 "WITH byte (n) AS ({bytes}), codes (n) AS (SELECT {codes})
@@ -74,6 +77,7 @@ impl Charset {
         let mut bytes = Vec::new();
         match self {
             Charset::Utf8 => bytes.extend(text.bytes()),
+            // `unit` swaps the bytes if the set is little-endian, and a swap is its own inverse, so it also encodes.
             Charset::Utf16(unit) => {
                 bytes.extend(text.encode_utf16().flat_map(|code_unit| unit(code_unit.to_be_bytes()).to_be_bytes()))
             }
@@ -109,7 +113,8 @@ impl Charset {
                 let mut text = String::with_capacity(bytes.len() * 2);
                 while !input.0.is_empty() {
                     let mut code = 0;
-                    // Extend the code byte by byte until it is known. Only GB 18030 has the code 0x81308130.
+                    // Extend the code byte by byte until it is known. `supplementary` applies only to GB 18030, which
+                    // is the only set that has the code 0x81308130.
                     text.push((0..4).find_map(|_| {
                         code = code << 8 | u32::from(input.byte()?);
                         table

@@ -35,6 +35,7 @@ impl AlteredColumns {
     /// Reads the ids from a stored offset. An edited offset has no valid ids, because the stream could apply a
     /// statement twice or not at all.
     pub(super) fn load(stored: Option<&SourceOffset>) -> AlteredColumns {
+        // `position_text` is the binlog file, the position and the GTIDs of the offset.
         let is_valid =
             |offset: &&SourceOffset| offset.get(POSITION_KEY) == Some(&checksum(&position_text(offset)).into());
         let tables = stored.filter(is_valid).and_then(column_ids::decode).unwrap_or_default();
@@ -45,8 +46,8 @@ impl AlteredColumns {
         self.tables.get(&name.to_string())
     }
 
-    /// Applies the `changes` of a statement at this time: each column's old name, with its new one unless it is
-    /// dropped. `spellings` are names that the table's columns may have had.
+    /// Applies the renames and drops of a statement that ran at `time_us`. `changes` has each column's old name, with
+    /// its new one unless it is dropped. `spellings` are the table's known column names, as the events spell them.
     pub(super) fn alter(
         &mut self,
         name: &Name,
@@ -54,17 +55,19 @@ impl AlteredColumns {
         spellings: &[&str],
         time_us: i64,
     ) {
-        // A statement can name a column in any case.
+        // A statement can name a column in any case, but the ids are stored under the spelling of the events.
         for (old, _) in &mut changes {
             if let Some(spelling) = spellings.iter().find(|spelling| spelling.to_lowercase() == old.to_lowercase()) {
                 *old = (*spelling).to_owned();
             }
         }
+        // A column that keeps its name needs no entry.
         changes.retain(|(old, new)| new.as_ref() != Some(old));
 
+        // `MAX_CACHED` limits the number of tracked tables. At the limit, the changes of further ones are ignored.
         if !changes.is_empty() && (self.tables.len() < MAX_CACHED || self.get(name).is_some()) {
-            // A lineage identifies a series of ids. The statement's time gives the same one if a restarted task reads
-            // it again.
+            // A table's first change starts a lineage, which is a series of ids that can be compared with each other.
+            // The statement's time identifies it, so a restarted task that reads the statement again gets the same one.
             self.tables.entry(name.to_string()).or_insert_with(|| ColumnIds::new(time_us)).alter(&changes);
             self.has_changed = true;
         }
@@ -147,6 +150,7 @@ impl AlteredColumns {
         if self.tables.is_empty() {
             self.encoded = None;
         } else if std::mem::take(&mut self.has_changed) {
+            // `encode` returns `None` if the text is too large for an offset.
             self.encoded = column_ids::encode(&self.tables);
             if self.encoded.is_none() {
                 column_ids::warn_of_size(config);

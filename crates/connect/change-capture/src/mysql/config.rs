@@ -16,6 +16,7 @@ pub(super) const FAILURE_MODE: &str = "event.processing.failure.handling.mode";
 pub(super) const ACCEPTED_DDL: &str = "inexact.copy.accepted.ddl";
 const SYSTEM_DATABASES: [&str; 4] = ["mysql", "information_schema", "performance_schema", "sys"];
 
+/// Debezium's keys that are not supported, each with the values that change nothing and are therefore accepted.
 const UNSUPPORTED: keys::Unsupported = &[
     (
         "sourceinfo.struct.maker",
@@ -39,6 +40,7 @@ const HISTORY: &str = "schema.history.internal schema.history.internal.kafka.top
     schema.history.internal.kafka.bootstrap.servers schema.history.internal.skip.unparseable.ddl \
     database.history.kafka.topic database.history.kafka.bootstrap.servers inconsistent.schema.handling.mode";
 
+/// The definitions of the connector's keys. The default of a `choice` is its first value.
 pub(super) fn keys(connector: MySqlConnector) -> Vec<Key> {
     let lists = [("database", "database names"), ("table", "`DATABASE.TABLE`"), ("column", "`DATABASE.TABLE.COLUMN`")];
     [
@@ -56,6 +58,7 @@ pub(super) fn keys(connector: MySqlConnector) -> Vec<Key> {
     .concat()
 }
 
+/// The names and patterns of the keys that are read without a definition in `keys`.
 pub(super) fn other_keys() -> Vec<&'static str> {
     keys::other_keys(UNSUPPORTED).into_iter().chain(CONVERTER_KEYS).collect()
 }
@@ -164,14 +167,21 @@ pub(super) struct Settings {
     pub connector: MySqlConnector,
     pub config: Config,
     pub endpoint: Endpoint,
+    /// The databases, tables and columns that are captured.
     pub selection: Selection,
+    /// The filter on the server that a change comes from. `None` if neither list of GTID sources is set.
     pub gtid_sources: Option<Filter>,
+    /// The table into which a user inserts commands for the connector, such as a request for an incremental snapshot.
+    /// `None` if it is not set, or if the signal channel `source` is off.
     pub signal_table: Option<Name>,
     pub includes_query: bool,
+    /// The columns whose schemas get their SQL type, selected by name here and by type in `propagated_types`.
     pub propagated_columns: Patterns,
     pub propagated_types: Patterns,
-    /// See [`Settings::inexact`].
+    /// Whether the task fails, instead of warning, at an event after which a sink's copy of a table may differ from
+    /// the source. It is true unless `inexact.copy.handling.mode` is `warn`.
     pub is_exact: bool,
+    /// The DDL statements that do not cause such a failure.
     pub accepted_ddl: Patterns,
     /// For each converter, its columns and whether they must be TINYINT(1).
     booleans: Vec<(Patterns, bool)>,
@@ -181,6 +191,8 @@ impl Settings {
     /// Checks the configuration, and loads the TLS files.
     pub(super) async fn load(connector: MySqlConnector, context: &ConnectorContext) -> Result<Settings, ConfigError> {
         let config = &context.config;
+        // These reject invalid characters in the keys that form topic names, `auto.repair` with settings that leave out
+        // changes, and the unsupported keys of Debezium.
         keys::check_topic_names(config)?;
         incremental::check(config)?;
         keys::check_supported(config, UNSUPPORTED)?;
@@ -200,6 +212,7 @@ impl Settings {
 
         let include = "gtid.source.includes";
         let exclude = "gtid.source.excludes";
+        // The endpoint has the server's address, the credentials and the TLS settings.
         let endpoint = Endpoint::load(context).await?;
         Ok(Settings {
             selection: Selection::new(config, "database")?,

@@ -17,9 +17,11 @@ use crate::postgres::connection::{CONNECT_TIMEOUT, tcp};
 
 pub(super) const SSL_MODE: &str = "database.ssl.mode";
 pub(super) const INITIAL_STATEMENTS: &str = "database.initial.statements";
-/// LONG_PASSWORD, LONG_FLAG, PROTOCOL_41, TRANSACTIONS, SECURE_CONNECTION, PLUGIN_AUTH. There is no LOCAL_FILES.
+/// The client's capabilities: LONG_PASSWORD, LONG_FLAG, PROTOCOL_41, TRANSACTIONS, SECURE_CONNECTION and PLUGIN_AUTH.
+/// Without LOCAL_FILES, the server cannot request the worker's files.
 const CAPABILITIES: u32 = 0x1 | 0x4 | 0x200 | 0x2000 | 0x8000 | 0x8_0000;
 const CLIENT_SSL: u32 = 0x800;
+/// The id of the collation `utf8mb4_general_ci`.
 const UTF8MB4: u8 = 45;
 const NATIVE: &str = "mysql_native_password";
 const CACHING: &str = "caching_sha2_password";
@@ -97,6 +99,7 @@ impl Endpoint {
     async fn open(&self, purpose: Purpose) -> Result<Wire> {
         let first_sequence = 0;
         let mut wire = Wire::new(Box::new(tcp(&self.host, self.port).await.map_err(Error::failed)?), first_sequence);
+        // `piece` reads the next packet, and turns the server's error packet into an error.
         let (has_tls, nonce, plugin) = greeting(&wire.piece().await?).ok_or_else(|| malformed("a handshake"))?;
         let tls = self.tls.as_ref().filter(|_| has_tls);
         let flags = CAPABILITIES | if tls.is_some() { CLIENT_SSL } else { 0 };
@@ -108,7 +111,8 @@ impl Endpoint {
             wire.send(&head).await?;
             let name = ServerName::try_from(self.host.clone()).map_err(Error::failed)?;
             let socket = TlsConnector::from(config.clone()).connect(name, wire.socket).await.map_err(Error::failed)?;
-            // The packet numbers continue across the TLS handshake.
+            // The packet numbers continue across the TLS handshake. `send` does not advance the number, so 1 is added
+            // for the packet that has requested TLS.
             wire = Wire::new(Box::new(socket), wire.sequence.wrapping_add(1));
         } else if self.needs_tls {
             return Err(Error::failed(format!("the server does not support TLS; enable it, or change `{SSL_MODE}`")));
@@ -120,7 +124,8 @@ impl Endpoint {
         wire.send(&response).await?;
         self.authenticate(&mut wire, nonce, tls.is_some()).await?;
 
-        // The user's statements come first, so that they cannot change the settings that values depend on.
+        // `database.initial.statements` applies only to SQL connections. It runs before `SESSION`, so that it cannot
+        // change the character sets, the time zone or the SQL mode on which the decoding of values depends.
         if purpose == Purpose::Sql && !self.statements.is_empty() {
             for sql in &self.statements {
                 wire.query(sql).await.map_err(|error| error.context(format_args!("`{INITIAL_STATEMENTS}`")))?;
@@ -130,12 +135,12 @@ impl Endpoint {
         }
 
         wire.query(SESSION).await?;
+        // A snapshot uses `START TRANSACTION WITH CONSISTENT SNAPSHOT`, which is consistent only at this level.
         wire.query("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ").await?;
         Ok(wire)
     }
 
-    /// Responds to the server's authentication packets until it accepts the user. `piece` turns a rejection into an
-    /// error.
+    /// Responds to the server's authentication packets until it accepts the user. A rejection is an error.
     async fn authenticate(&self, wire: &mut Wire, mut nonce: Vec<u8>, is_encrypted: bool) -> Result<()> {
         let password = [self.password.as_bytes(), &[0]].concat();
         loop {

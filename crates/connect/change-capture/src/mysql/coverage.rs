@@ -8,8 +8,9 @@ use super::config::Settings;
 use super::wire::{Wire, code, if_available};
 use crate::debezium::coverage::{self, Names, TABLE_LIST, Unmatched};
 
-/// Reports the tables that the include and exclude lists have gained since `previous` was stored, unless they are
-/// empty.
+/// Reports the tables that the include and exclude lists have gained, wholly or in a column, unless they are empty.
+/// The offset `previous` has the lists from the time at which it was stored. Each of the captured `tables` comes with
+/// the `Names` that the lists match: those of its database, of itself and of its columns.
 pub(super) async fn report_added(
     capture: &mut Capture,
     previous: &SourceOffset,
@@ -20,12 +21,17 @@ pub(super) async fn report_added(
     if !settings.takes_snapshot() || settings.snapshot_mode() == "always" {
         return Ok(());
     }
+    // `"database"` selects the keys `database.include.list` and `database.exclude.list`, besides those for tables and
+    // columns.
     for index in coverage::added(previous, &settings.config, "database", tables.iter().map(|(_, names)| names))? {
         let name = &tables[index].0;
         let id = tables[index].0.to_string();
         // `None` means that the table cannot be read, so it may have rows.
         let rows = if_available(capture.catalog.wire.query(&format!("SELECT 1 FROM {} LIMIT 1", name.sql())).await)?;
+        // `snapshots` says whether the configuration selects the table for snapshots.
         if settings.selection.snapshots(&id)? && rows.is_none_or(|rows| !rows.is_empty()) {
+            // `repairs` either queues a new read of the table, or reports in the cluster's health that the tables which
+            // sinks build from the events lack its existing rows.
             coverage::report_added(&settings.config, &mut capture.repairs, &mut capture.queue, &id);
         }
     }
@@ -48,6 +54,7 @@ pub(super) async fn report_hidden(catalog: &mut Catalog, settings: &Settings, un
     }
     for (database, _) in catalog.databases().await? {
         // The server reveals that a table does not exist only to a user who may read the whole database.
+        // `may_list_tables_of` is false if no pattern of `table.include.list` can match a table of this database.
         let probe = Name::new(&database.database, "vltava_no_such_table");
         if settings.may_list_tables_of(&database.database) && is_denied(&mut catalog.wire, &probe).await? {
             let message = "the user may read only some tables of this database, and a snapshot does not see the others; \
@@ -66,7 +73,8 @@ pub(super) fn report_unreadable(settings: &Settings, name: &Name) -> Result<()> 
     if settings.takes_snapshot() && settings.captures(name)? && settings.selection.snapshots(&id)? {
         let message =
             format_args!("the user may not read the table, so copies can lack its rows; {remedy}, and take a snapshot");
-        // Only a connector that streams can take an incremental snapshot of the table.
+        // The third argument names the table whose snapshot repairs the difference. Only a connector that streams can
+        // take such an incremental snapshot.
         settings.copy_differs(name, "privilege", settings.streams().then_some(&id), message);
     } else {
         settings.warn(name, "privilege", format_args!("snapshots and defaults need the whole table; {remedy}"));

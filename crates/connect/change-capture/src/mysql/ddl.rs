@@ -1,8 +1,8 @@
 //! Derives a table's [`Shape`] from CREATE TABLE and ALTER TABLE. The server has accepted these statements, so this
 //! checks no syntax. It returns `None` if the result is uncertain, and the shape must then come from the catalog.
 //!
-//! A shape is what a table's rows need besides their types: the names of the columns, the key, labels and character
-//! sets.
+//! A shape is what a table's rows need besides their types: the names of the columns, the key, the character sets, and
+//! the labels, which are the members of an ENUM or SET. The catalog is the server's `information_schema`.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ pub(super) struct Parsed<'a> {
     is_mariadb: bool,
 }
 
-/// The rest of a clause.
+/// The rest of a clause. Each token is a pair of its text and the quote character that it had, if any.
 #[derive(Clone, Copy)]
 struct Words<'a>(&'a [Token<'a>]);
 
@@ -265,7 +265,8 @@ impl<'a> Parsed<'a> {
         finish(shape)
     }
 
-    /// The shape after ALTER TABLE, CREATE INDEX or DROP INDEX.
+    /// The shape after ALTER TABLE, CREATE INDEX or DROP INDEX. Clauses that cannot change a shape, such as `ENGINE` or
+    /// `ALTER COLUMN`, are ignored.
     pub(super) fn alter(&self, old: &Shape) -> Option<Shape> {
         let all = Words(&self.tokens);
         let mut shape = old.clone();
@@ -280,18 +281,21 @@ impl<'a> Parsed<'a> {
         }
 
         let clauses = self.body()?.split();
-        // The table's new default applies to all columns of the statement.
+        // A table option or CONVERT TO can name a new default character set. It applies to all columns that the
+        // statement defines, wherever it stands, so it is read first.
         for clause in clauses.iter().filter(|clause| !clause.peek("ADD MODIFY CHANGE DROP RENAME ALTER")) {
             shape.charset = clause.charset().unwrap_or(shape.charset);
         }
 
-        // Clauses name the columns as they were before the statement, except after AFTER.
+        // Clauses name the columns as they were before the statement. Only `AFTER column` uses the new names.
         // `kept` has the old columns at their old positions, with `None` for a dropped one. `placed` has the new and
         // the moved columns, which are inserted afterwards. `converts` is set by CONVERT TO CHARACTER SET.
         let mut kept = Vec::from_iter(old.columns.iter().cloned().map(Some));
         let mut placed = Vec::new();
         let mut keeps_key = old.has_primary;
         let mut converts = false;
+        // The key is cleared, so that `has_primary` shows afterwards whether a clause has defined a new one.
+        // `keeps_key` stays true unless a clause drops the old one.
         shape.key = Vec::new();
         shape.has_primary = false;
 
@@ -317,6 +321,7 @@ impl<'a> Parsed<'a> {
                 let verb = clause.next()?.to_ascii_uppercase();
                 let has_column = clause.eat("COLUMN");
                 if verb == "DROP" && !has_column && (clause.is_constraint() || clause.peek("PARTITION")) {
+                    // Both DROP PRIMARY KEY and a DROP INDEX with the quoted name `PRIMARY` drop the primary key.
                     keeps_key &= !clause.0.iter().any(|token| token.0.eq_ignore_ascii_case("PRIMARY"));
                     continue;
                 } else if verb == "RENAME" && !has_column {
@@ -362,7 +367,7 @@ impl<'a> Parsed<'a> {
         shape.columns = kept.into_iter().flatten().collect();
         for (column, placement) in placed {
             if let Some(index) = shape.position(&column.name) {
-                // Only a changed column can be there already, and it has a new position.
+                // Only a moved column should be there already. Without a new position, the result is uncertain.
                 (!matches!(placement, Placement::Unchanged)).then(|| shape.columns.remove(index))?;
             }
             let index = match placement {
@@ -373,6 +378,7 @@ impl<'a> Parsed<'a> {
             shape.columns.insert(index, column);
         }
 
+        // CONVERT TO gives the table's new character set to every text column.
         for column in
             shape.columns.iter_mut().filter(|column| converts && column.has_text() && column.charset != "binary")
         {
@@ -401,6 +407,7 @@ impl<'a> Parsed<'a> {
         }
         .to_owned();
 
+        // `sql` parses `kind`. An unknown type makes the result uncertain.
         let sql = column.sql()?;
         if matches!(sql, SqlType::Enum | SqlType::Set) {
             let label = |words: Words<'_>| match words.0 {

@@ -53,6 +53,7 @@ pub(super) struct Events {
 impl Events {
     /// Builds Debezium's schemas. Values are filled in by position, so the order of the fields matters.
     pub(super) fn new(settings: &Settings, host: Arc<dyn TaskHost>) -> Result<Events> {
+        // This is `mysql` or `mariadb`, as in the names of Debezium's schemas.
         let connector = settings.connector.name;
         let text = |name| optional(name, Type::String);
         let source = vec![
@@ -65,8 +66,10 @@ impl Events {
             optional("thread", Type::Int64),
             text("query"),
         ];
+        // This puts the fields that all connectors share, from `version` to `ts_ns`, before those above.
         let source = envelopes::source_schema(connector, source);
 
+        // The schema of one entry of `tableChanges`, which describes a table after a DDL statement.
         let table_change = schema_changes::schema();
         let value = vec![
             Field::new("source", source.clone()),

@@ -8,7 +8,7 @@ use connector_support::hex::unhex;
 
 use crate::debezium::values::uuid_text;
 
-/// A server's UUID, and a tag that is mostly empty.
+/// A MySQL server's UUID, and a tag, which a user can give to a set of transactions. The tag is usually empty.
 type Origin = ([u8; 16], String);
 
 #[derive(Clone, Debug, PartialEq)]
@@ -39,12 +39,13 @@ pub(super) struct GtidSet {
 }
 
 impl GtidSet {
-    /// Parses the text of either server. Returns `None` if it is malformed.
+    /// Parses a list with commas in MySQL's form, such as `UUID:1-5:7:tag:1-2`, or in MariaDB's, such as `0-1-100`.
+    /// Returns `None` if it is malformed.
     pub(super) fn parse(text: &str) -> Option<GtidSet> {
         let mut set = GtidSet::default();
         for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
             let Some((uuid, parts)) = entry.split_once(':') else {
-                // MariaDB: domain-server-sequence.
+                // MariaDB: domain-server-sequence. A domain is an independent stream of transactions.
                 let (domain, rest) = entry.split_once('-')?;
                 let (server, sequence) = rest.split_once('-')?;
                 let last = set.domains.entry(domain.parse().ok()?).or_default();

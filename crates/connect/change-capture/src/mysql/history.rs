@@ -165,9 +165,10 @@ pub(super) async fn complete(capture: &mut Capture, start: &Position) -> Result<
     }
 
     // DDL reaches the binlog before the catalog shows it, so this search must come last.
-    // The catalog shows a table with later DDL as it is now, and not as it was at `start`. Such a table gets an unknown
-    // shape, also if the catalog lacks it by now.
+    // `changed` has the stored names with DDL after `start`. The catalog shows such a table as it is now, and not as it
+    // was at `start`. So it gets an unknown shape, also if the catalog lacks it by now.
     let changed = ddl_since(capture, start).await?.0;
+    // `reads` is true for a captured table and for the signal table.
     let unknown =
         changed.keys().filter(|name| server.settings.reads(name)).map(|name| (name.clone(), Shape::default()));
     for (name, shape) in unknown.chain(found) {
@@ -180,7 +181,9 @@ pub(super) async fn complete(capture: &mut Capture, start: &Position) -> Result<
     Ok(())
 }
 
-/// Follows a statement of the stream. `database` is its session's default, and `end` the position after it.
+/// Updates the history for a DDL statement in the binlog. `ddl` is the summary of `sql`, with the tables that it names;
+/// a database appears as a name whose table is empty. `database` is the session's default database, `source` is where
+/// the statement is in the binlog, and `end` is the position after it.
 pub(super) async fn apply(
     capture: &mut Capture,
     ddl: &Ddl,
@@ -200,7 +203,8 @@ pub(super) async fn apply(
     if ddl.action == Action::Create && parsed.is_conditional() && history.shapes.contains_key(name) {
         return Ok(());
     } else if name.table.is_empty() {
-        // The statement is about a database. If it drops or replaces that database, the tables go with it.
+        // The statement is about a database. If it drops or replaces that database (`changes_rows`), the tables go with
+        // it.
         let tables = history.shapes.keys().filter(|table| ddl.changes_rows && table.database == name.database);
         changes.extend(tables.map(|table| (table.clone(), None)));
         let shape = Shape { charset: parsed.charset().unwrap_or_default(), ..Shape::default() };
@@ -213,8 +217,8 @@ pub(super) async fn apply(
         let shape = parsed
             .like(database)
             .map_or_else(|| parsed.create(charset), |other| history.known(&server.stored_name(other)));
-        // A table that is not captured can exist without an entry.
-        // So with IF NOT EXISTS, the statement may have had no effect on such a table, and its shape is unknown.
+        // `reads` is true for the tables whose rows the task decodes. Any other table can exist without an entry. So
+        // with IF NOT EXISTS, the statement may have had no effect on such a table, and its shape is unknown.
         let is_new = !parsed.is_conditional() || server.settings.reads(name);
         changes.push((name.clone(), Some(shape.filter(|_| is_new).unwrap_or_default())));
     } else if parsed.starts_with("RENAME") {
@@ -227,7 +231,8 @@ pub(super) async fn apply(
             changes.extend([(from.clone(), None), (to.clone(), Some(shape.unwrap_or_default()))]);
         }
     } else {
-        // With this setting, MariaDB logs an ALTER twice.
+        // With this setting, MariaDB logs an ALTER twice. Applying it twice could give a wrong shape, as when it swaps
+        // two columns, so the shape becomes unknown.
         let is_logged_once = server.variable("binlog_alter_two_phase") != "ON";
         let shape =
             Some(history.known(name).filter(|_| is_logged_once).and_then(|old| parsed.alter(&old)).unwrap_or_default());
@@ -241,12 +246,15 @@ pub(super) async fn apply(
         }
     }
 
-    // Fill the unknown parts from the catalog where that is safe, and store the results.
+    // Fill the unknown parts from the catalog, which has the server's current definitions, where that is safe. Then
+    // store the results.
     for (name, shape) in changes {
         let shape = match shape {
             Some(shape) if name.table.is_empty() => with_charset(capture, &name, shape, source, end).await?,
             Some(shape) if server.settings.reads(&name) => match shape.columns.is_empty() {
-                // The catalog is valid for this position only until the next DDL, so query it now.
+                // The catalog is valid for this position only until the next DDL, so query it now. The shape stays
+                // unknown if later DDL may have changed the table (`definition_after` gives `None`), or if the catalog
+                // may have replaced characters in the members of an ENUM or SET (`check_labels` fails).
                 true => {
                     let current = definition_after(capture, &name, source).await?;
                     Some(
@@ -257,8 +265,8 @@ pub(super) async fn apply(
                 }
                 false => Some(shape),
             },
-            // An online schema change later gives another table a captured name.
-            // So the known shapes of tables that are not captured are kept too, up to a limit.
+            // An online schema change builds a copy of a table, and later renames it to the captured name. So the known
+            // shapes of tables that are not captured are kept too, up to a limit.
             shape => shape.filter(|shape| !shape.columns.is_empty() && capture.history.shapes.len() < MAX_CACHED),
         };
         capture.history.set(&name, shape);
@@ -288,6 +296,7 @@ async fn with_charset(
 }
 
 /// Whether the binlog after `source` is short enough for a search that is not required.
+/// `source.begin` is the position at which the current transaction begins.
 async fn is_near_end(capture: &mut Capture, source: &Source) -> Result<bool> {
     let end = capture.server.end(&mut capture.catalog.wire).await?;
     Ok(end.file == source.file && end.pos <= source.begin + MAX_LOOKAHEAD_BYTES)
@@ -324,7 +333,7 @@ pub(super) async fn name_columns(
         };
         let start = Position::new(&source.file, source.begin);
         if is_preferred && map.fits(&catalog_shape) && !ddl_since(capture, &start).await?.0.contains_key(&stored) {
-            // No logged DDL explains the difference, so copies of the table may have wrong rows.
+            // No logged DDL explains the difference, so the tables that sinks build may have wrong rows.
             if known.is_some_and(|known| !known.agrees_with(&catalog_shape)) {
                 let message = "the table's definition has changed without a statement in the binlog, so rows around that time \
                     can have wrong columns; take an incremental snapshot, and run SET GLOBAL binlog_row_metadata = FULL";

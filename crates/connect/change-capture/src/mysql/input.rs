@@ -33,7 +33,8 @@ impl<'a> Input<'a> {
 
     /// A length-encoded integer.
     pub(super) fn packed(&mut self) -> Option<usize> {
-        // The first byte is the value itself, or announces an integer of 2, 3 or 8 bytes.
+        // The first byte is the value itself, or announces an integer of 2, 3 or 8 bytes. In a row of a result, 0xfb
+        // stands for NULL, which the caller must check for first.
         let number = match self.byte()? {
             0xfc => self.le(2)?,
             0xfd => self.le(3)?,

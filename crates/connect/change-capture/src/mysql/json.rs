@@ -95,7 +95,8 @@ impl Writer {
         }
     }
 
-    /// A value of a column type.
+    /// Writes an SQL value for which JSON has no type, such as a date. `code` is its column type in MySQL's protocol. A
+    /// decimal becomes a JSON number, and any other value a string. Returns `None` if it is corrupt.
     fn opaque(&mut self, code: u8, mut input: Input<'_>) -> Option<()> {
         let text = match code {
             // DECIMAL.
@@ -104,11 +105,14 @@ impl Writer {
                 let scale = input.byte()?.into();
                 return write!(self.out, "{}", decimal(&mut input, precision, scale)?).ok();
             }
-            // TIMESTAMP (7), DATE (10), TIME (11) and DATETIME (12). The low 24 bits are the microseconds.
+            // TIMESTAMP (7), DATE (10), TIME (11) and DATETIME (12) are little-endian integers of 8 bytes. The low 24
+            // bits are the microseconds, and the others are the packed date and time. Only a TIME can be negative.
             7 | 10..=12 => {
                 let packed = input.le(8)? as i64;
                 let whole = packed.checked_abs()? >> 24;
                 let fraction = packed.checked_abs()? & 0xff_ffff;
+                // `date_time` decodes a date and the microseconds of its day. `clock` decodes only hours, minutes and
+                // seconds, to microseconds.
                 match (code, date_time(whole)) {
                     (10, (date, _)) => date_text(&date),
                     (11, _) => time_text(packed.signum() * (clock(whole) + fraction)),

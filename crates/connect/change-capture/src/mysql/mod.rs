@@ -75,6 +75,7 @@ pub struct MySqlConnector {
 #[async_trait]
 impl Connector for MySqlConnector {
     fn description(&self) -> Description {
+        // `also_reads` names the patterns of further keys, which have no definition of their own.
         Description::new(self.class, &[self.name], config::keys(*self)).also_reads(&config::other_keys())
     }
 
@@ -106,7 +107,8 @@ impl Connector for MySqlConnector {
         true
     }
 
-    /// A task that streams acts on a restore or failover of the Kafka cluster itself.
+    /// Whether the task itself acts on records that a restore or failover of the Kafka cluster has lost. Only a task
+    /// that streams does. Otherwise the worker reports that the copy may differ.
     fn handles_lost_records(&self, config: &Config) -> bool {
         config.text("snapshot.mode") != "initial_only"
     }
@@ -156,13 +158,17 @@ fn partition(config: &Config) -> SourcePartition {
 
 /// Finds what would make the task fail at its start. It changes nothing.
 async fn check_server(settings: Settings) -> Result<()> {
+    // `server` has the settings and the server's variables, and `tables` are those that the connector captures.
     let server = Server::inspect(settings).await?;
     let mut catalog = Catalog::connect(&server).await?;
     let tables = catalog.tables().await?;
     let mut cascading = Vec::new();
-    // Only two checks of a table can fail the task. With `is_exact`, it rejects foreign keys whose cascades the binlog
-    // lacks. If the binlog lacks the names of columns, the catalog must show the ENUM and SET labels exactly.
+    // Only two checks of a table can fail the task. With `is_exact` (`inexact.copy.handling.mode` is not `warn`), it
+    // rejects foreign keys whose CASCADE or SET NULL changes rows without binlog events. With `needs_history` (the
+    // binlog lacks the names of columns), the task relies on the catalog, which must then show the members of ENUM and
+    // SET columns exactly. It cannot show a character above U+FFFF.
     for name in tables.iter().filter(|_| server.settings.is_exact || server.needs_history()) {
+        // A table that is missing or unreadable gets an empty definition, which passes both checks.
         let definition = catalog.describe(name).await?.unwrap_or_default();
         if server.misses_cascades(&definition.ddl) {
             cascading.push(name.to_string());
@@ -172,7 +178,9 @@ async fn check_server(settings: Settings) -> Result<()> {
         }
     }
     if !cascading.is_empty() {
+        // This fails with `is_exact`, and otherwise only warns.
         server.report_cascades(cascading.join(", "))?;
     }
+    // This checks the server's version and binlog settings, and that the user can read the binlog.
     server.check(&mut catalog, &tables).await
 }

@@ -81,10 +81,12 @@ pub(super) struct Offset {
     pub processed: (u64, u64),
     /// The GTID of a partly processed transaction, and the checksum of its rows up to the end of that next event.
     pub partial: Option<(Text, u64)>,
+    /// The server id in the last transaction's events. `seconds` is their time, since 1970.
     pub server_id: u64,
     pub seconds: u64,
     pub snapshot: Option<Cursor>,
     /// The [`Cursor::checksum`] at which an unfinished snapshot has last blocked commits.
+    /// If a restart finds the same checksum, the snapshot has made no progress since, and it avoids another lock.
     pub locked_at: Option<u32>,
 }
 
@@ -98,13 +100,14 @@ impl Offset {
         }
 
         let number = |key| field(stored, key, |text| text.parse::<u64>().ok());
-        // Debezium writes its snapshot flags as booleans or as strings, including the snapshot's kind.
+        // Debezium writes a snapshot flag as a boolean, as a string, or as the snapshot's kind, `INITIAL`.
         let is_true =
             |key: &str| stored.get(key).is_some_and(|value| *value == true || *value == "true" || *value == "INITIAL");
         let file = stored.get("file").and_then(Value::as_str).filter(|file| !file.is_empty());
         let position = Position {
             file: file.ok_or_else(|| invalid("file"))?.into(),
             pos: number("pos")?.ok_or_else(|| invalid("pos"))?,
+            // The value is a JSON array as text, because the values of an offset must be primitives.
             file_id: field(stored, FILE_ID, |text| serde_json::from_str(text).ok())?,
         };
 

@@ -17,7 +17,10 @@ use super::server::Server;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Never returns. The task sets `was_polled` whenever the worker has taken one of the `batches`.
+/// Reports the task as stalled while the binlog at its stored offset is lost. It never returns.
+///
+/// `batches` is the channel to the worker, and is weak so that it closes when the capture ends. The task sets
+/// `was_polled` whenever the worker has taken a batch. `host` provides the stored offset.
 pub(super) async fn watch(
     server: Arc<Server>,
     host: Arc<dyn TaskHost>,
@@ -27,12 +30,13 @@ pub(super) async fn watch(
     let settings = &server.settings;
     // Each `failed` reports that the task is stalled, until the next `succeeded`.
     let mut keeping = settings.config.warnings().retrying("keep its position in the binlog");
+    // Unless `snapshot.mode` lets the task start again by itself, the message tells the operator how to do that.
     let remedy = if settings.starts_again_after_gap() { "The task will take a new snapshot" } else { NEW_SNAPSHOT };
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        // A capture that has ended has left its error in the channel.
-        // A full channel means that the capture, which reads the binlog, waits for the worker. The check runs only if
-        // the worker has taken no batch for a whole interval.
+        // A full channel means that the capture, which reads the binlog, waits for the worker. Without a sender, the
+        // capture has ended and left its error in the channel. In both cases, the check runs only if the worker has
+        // taken no batch for a whole interval.
         let is_waiting = batches.upgrade().is_none_or(|sender| sender.capacity() == 0);
         if was_polled.swap(false, Ordering::Relaxed) || !is_waiting {
             keeping.succeeded();
@@ -48,8 +52,8 @@ pub(super) async fn watch(
     }
 }
 
-/// Why a restarted task could not continue, however long it waited. It also updates the backlog in the status.
-/// It returns `None` if nothing is lost.
+/// Returns the error with which a restarted task would fail because the binlog after its stored offset is lost for
+/// good, or `None` if there is no such loss. It also updates the backlog in the status.
 async fn find_gap(server: &Server, host: &dyn TaskHost) -> Result<Option<Error>> {
     let Some(stored) = host.offset(&partition(&server.settings.config)).await? else { return Ok(None) };
     let mut offset = Offset::read(&stored)?;

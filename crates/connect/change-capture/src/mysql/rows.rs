@@ -51,11 +51,12 @@ pub(super) struct Layout {
 pub(super) fn images(event: &Event, op: &str, count: usize) -> Option<(Bytes, bool)> {
     // The table id and the flags take 8 bytes.
     let mut input = Input(event.body.get(8..)?);
-    // Version 2 of the row events has extra data, whose length includes its own 2 bytes.
+    // These type codes are version 2 of the row events. It has extra data, whose length includes its own 2 bytes.
     if matches!(event.code, 30..=32 | 39 | 169..=171) {
         let extra = input.le(2)?.checked_sub(2)?;
         input.take(extra as usize)?;
     }
+    // The event's number of columns is a length-encoded integer.
     let mut is_full = input.packed()? == count;
     // A bitmap lists the columns that the rows have. An update has one for its old rows and one for its new rows.
     for _ in 0..if op == "u" { 2 } else { 1 } {
@@ -83,7 +84,9 @@ impl Layout {
         self.sql == SqlType::Binary && self.is_fixed && matches!(self.length, Some(4 | 16))
     }
 
-    /// Decodes one value that is not null from its format in the binlog.
+    /// Decodes one value that is not null from its format in the binlog. `input` is a part of `buffer`, which strings
+    /// share. `le` and `be` read a little-endian and a big-endian integer of a number of bytes. Returns `None` if the
+    /// value is corrupt.
     fn read(&self, input: &mut Input<'_>, buffer: &Bytes) -> Option<Cell> {
         Some(match self.sql {
             SqlType::Integer { width, is_unsigned } => Cell::Integer(input.integer(width, is_unsigned)?),
@@ -101,7 +104,7 @@ impl Layout {
                 Cell::DateTime(Date { year: packed >> 9, month: packed >> 5 & 15, day: packed & 31 }, 0)
             }
             SqlType::Time(digits) => {
-                // The time and its fraction are one biased number.
+                // The time and its fraction are one number, with half of its range added so that it is never negative.
                 // Each byte of the fraction holds two decimal digits, so three bytes are microseconds.
                 let width = digits.div_ceil(2);
                 let packed = input.be(3 + width)? as i64 - (0x80_0000 << (8 * width));
@@ -123,18 +126,21 @@ impl Layout {
                     Cell::DateTime(date, seconds % 86_400 * SECOND_US + us)
                 }
             },
-            // The number 0 is the empty string.
+            // An ENUM is the number of its label, from 1. The number 0 is the empty string.
             SqlType::Enum => Cell::Bytes(
                 self.labels.get((input.le(self.width)? as usize).wrapping_sub(1)).cloned().unwrap_or_default(),
             ),
             SqlType::Set => {
+                // A SET has one bit for each label.
                 let members = input.take(self.width)?;
                 let labels = self.labels.iter().enumerate().filter(|(index, _)| bit(members, *index));
                 // The server writes no comma after an empty first member.
                 let labels = labels.map(|(_, label)| &label[..]).skip_while(|label| label.is_empty());
                 Cell::Bytes(Vec::from_iter(labels).join(self.comma).into())
             }
+            // `prefixed` reads a length of `width` bytes, and then that many bytes.
             SqlType::Json => Cell::Bytes(json::to_text(input.prefixed(self.width)?)?.into()),
+            // The remaining types are stored as strings of text or bytes.
             _ => Cell::Bytes(self.string(input.prefixed(self.width)?, buffer)?),
         })
     }
@@ -218,5 +224,6 @@ pub(super) fn decimal(input: &mut Input<'_>, precision: usize, scale: usize) -> 
     if is_large {
         return format!("{}{large}e-{scale}", if is_negative { "-" } else { "" }).parse().ok();
     }
+    // `values::small` makes the decimal from its unscaled value and its scale.
     values::small(if is_negative { -small } else { small }, scale as i32)
 }

@@ -16,13 +16,15 @@ use crate::debezium::values::{data, optional, required, structure};
 /// How much of the binlog after DDL is searched for later DDL.
 pub(super) const MAX_LOOKAHEAD_BYTES: u64 = 4 << 20;
 
-/// Writes the statements that create the tables of a snapshot.
-/// As in Debezium, they first drop the tables and the databases, although nothing is run on the server.
+/// Sends a record to the topic of schema changes for each statement that would create `tables`. The task calls this
+/// when a snapshot, its initial copy of the tables, starts. `capture` is the task's state, with its batch of records.
+/// As in Debezium, the statements first drop the tables and the databases. None of them is run on the server.
 pub(super) async fn announce(capture: &mut Capture, tables: &[Name]) -> Result<()> {
     if !capture.settings.config.flag("include.schema.changes") {
         return Ok(());
     }
 
+    // `wire` is the connection on which the catalog queries the server.
     let [charset, collation] = capture.catalog.wire.row("SELECT @@character_set_server, @@collation_server").await?;
     let setting = format!("SET character_set_server={charset}, collation_server={collation}");
     // An empty name stands for the whole server, and a name without a table for a database.
@@ -44,11 +46,13 @@ pub(super) async fn announce(capture: &mut Capture, tables: &[Name]) -> Result<(
         }
 
         for name in group {
+            // The result is `None` if the table is gone, or if the user may not read it.
             if let Some(definition) = capture.catalog.describe(name).await? {
                 write(capture, name, Some(&definition), &definition.ddl).await?;
             }
         }
     }
+    // This passes the remaining records to the Connect worker.
     capture.flush().await
 }
 
@@ -69,13 +73,15 @@ pub(super) async fn definition_after(
     name: &Name,
     source: &Source,
 ) -> Result<Option<Definition>> {
+    // Unlike the catalog's `describe`, this also remembers the table's columns for the rows in the binlog.
     let definition = capture.describe(name).await?;
     let end = capture.server.end(&mut capture.catalog.wire).await?;
     if definition.is_none() || end.file != source.file || end.pos > source.pos + MAX_LOOKAHEAD_BYTES {
         return Ok(None);
     }
 
-    // The replica id 0 does not displace the task's own stream. Without GTIDs, the read starts at the position.
+    // The replica id 0 does not displace the task's own stream. Without GTIDs (`None`), the read starts at the
+    // position. `source.begin` is where the DDL's transaction starts, and `source.pos` is the DDL itself.
     let mut binlog = Binlog::open(&capture.server, 0, &Position::new(&source.file, source.begin), None).await?;
     while binlog.position.order() < end.order() {
         let event = Some(binlog.next().await?).filter(|event| event.kind == Kind::Query && event.pos > source.pos);
@@ -89,8 +95,8 @@ pub(super) async fn definition_after(
     Ok(definition)
 }
 
-/// An entry of `tableChanges`, which has this [`schema`].
-/// Its `table` is null without a `definition`.
+/// An entry of `tableChanges`, which has this [`schema`]. Its `table` is null without a `definition`.
+/// `data` builds a struct from its schema and the values of its fields.
 pub(super) fn entry(schema: &Schema, action: &str, name: &Name, definition: Option<&Definition>) -> Value {
     let table = definition.and_then(|Definition { columns, key, collation, .. }| {
         // These are the schemas of the entry's `table`, and of an item in that table's `columns`.

@@ -35,7 +35,7 @@ fn substitute(column: &Column) -> Option<String> {
         // Equal texts can have different prefixes, as `ss` and `ß` do.
         Some(format!("CAST({name} AS BINARY)"))
     } else {
-        // Comparisons take the last member of a full SET for a sign.
+        // A SET with 64 members uses all bits of an integer, and comparisons take the last one for the sign.
         (column.sql == SqlType::Set && column.labels.len() == 64).then(|| format!("CAST({name} AS UNSIGNED)"))
     }
 }
@@ -156,7 +156,8 @@ impl Select {
         let [0, a, b, c, d, counts @ ..] = *response.first_chunk::<9>().unwrap_or(&[1; 9]) else {
             return Err(malformed("a response"));
         };
-        // A list of definitions follows for each number that is not 0. They are skipped.
+        // A list of definitions follows for each number that is not 0. They are skipped. `item` returns `None` at the
+        // end of a list.
         for _list in counts.chunks(2).filter(|count| **count != [0, 0]) {
             while wire.item().await?.is_some() {}
         }
@@ -169,25 +170,32 @@ impl Select {
         let known = &table.definition.columns;
         // After the id come the flags, which request no cursor, and an iteration count of 1.
         wire.command(COM_STMT_EXECUTE, &[&statement[..], &[0, 1, 0, 0, 0]].concat()).await?;
+        // The first packet of a result set has only the number of columns, and is not needed.
         // An OK packet, which starts with 0, comes in place of a result set.
         if wire.packet().await?.first() == Some(&0) {
             return Err(connect_api::Error::fatal("the snapshot's statement returns no rows; use a SELECT"));
         }
 
         let mut columns = Vec::new();
+        // Each packet defines one column. `item` returns `None` after the last.
         while let Some(packet) = wire.item().await? {
             let (name, code, flags) = describe(Input(&packet)).ok_or_else(|| malformed("a column"))?;
             // A column that the table lacks goes into a spare cell after the table's, which no record uses.
             let by_name =
                 || known.iter().position(|column| column.name.eq_ignore_ascii_case(&name)).unwrap_or(known.len());
             let target = if is_custom { by_name() } else { columns.len() };
+            // The cells after the table's columns, which are the spare one or the key's sort values, get the default
+            // type.
             let sql = known.get(target).map(|column| column.sql).unwrap_or_default();
             columns.push(ResultColumn { code, is_unsigned: flags & UNSIGNED_FLAG != 0, sql, target });
         }
 
+        // `uses` is true for a column that the records' keys or values contain.
         if (0..known.len()).any(|index| table.uses(index) && columns.iter().all(|column| column.target != index)) {
+            // The first argument is the kind of the warning.
             table.warn("left out", "the snapshot's query lacks a column, so its rows have null or the default there");
         }
+        // The result of a user's query needs the spare cell too.
         Ok(Select { statement, cell_count: columns.len().max(known.len() + usize::from(is_custom)), columns })
     }
 
@@ -196,7 +204,8 @@ impl Select {
         let tolerate = |outcome: Result<()>| {
             outcome.or_else(|error| if code(&error) == Some(INTERRUPTED) { Ok(()) } else { Err(error) })
         };
-        // A user without the privilege cannot kill the query. It is then read to its end.
+        // A user without the privilege cannot kill the query. `if_available` ignores that error, and the query is
+        // then read to its end.
         if_available(other.query(&format!("KILL QUERY {id}")).await)?;
         let rest = async {
             while wire.item().await?.is_some() {}

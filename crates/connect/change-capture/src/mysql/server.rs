@@ -20,7 +20,7 @@ use super::wire::{Wire, code, if_available, literal};
 const REQUIRED: [(&str, &str); 3] =
     [("binlog_format", "ROW"), ("binlog_row_image", "FULL"), ("binlog_row_value_options", "")];
 const SHOW_GENERATED_KEYS: &str = "show_gipk_in_create_table_and_information_schema";
-/// From here on, names that differ in more than case are different.
+/// The end of the characters whose weights are read. From here on, names that differ in more than case are different.
 const END_OF_ACCENTS: char = '\u{2000}';
 const CANNOT_READ_BINLOG: u16 = 1236;
 
@@ -87,8 +87,8 @@ impl Server {
         name.chars().filter_map(fold).collect()
     }
 
-    /// Whether the binlog lacks the names of columns.
-    /// The task then keeps a schema history, from which it takes them.
+    /// Whether the task streams, as it does unless `snapshot.mode` is `initial_only`, from a binlog that lacks the
+    /// names of columns. The task then keeps a schema history, from which it takes them.
     pub(super) fn needs_history(&self) -> bool {
         self.settings.streams() && self.variable("binlog_row_metadata") != "FULL"
     }
@@ -195,8 +195,8 @@ impl Server {
         Ok(Position::new(&file, pos.parse().map_err(|_| malformed("a binlog position"))?))
     }
 
-    /// MariaDB has the GTIDs of any position. For MySQL, they are those that are visible now.
-    /// Returns the offset for `position`, with these GTIDs if the server has any.
+    /// Returns the offset for `position`, with GTIDs if the server has any. MariaDB has the GTIDs of any position. For
+    /// MySQL, they are those that are visible now.
     pub(super) async fn offset_at(&self, wire: &mut Wire, position: Position) -> Result<Offset> {
         let expression = match self.is_mariadb {
             // The `?` fails to parse, so a position that the server does not know is an error.
@@ -215,24 +215,27 @@ impl Server {
 
     /// The id of the server that created a binlog file, and the time. They distinguish files with the same name.
     pub(super) async fn identify(&self, file: &str) -> Result<Option<(u32, u32)>> {
-        // The replica id 0 does not displace the task's own stream. The file's first event has both values.
+        // The replica id 0 does not displace the task's own stream, and without GTIDs (`None`) the read starts at the
+        // position. The file's first event has both values.
         Ok(Binlog::open(self, 0, &Position::new(file, FIRST_POSITION), None).await?.position.file_id)
     }
 
-    /// Why the server cannot send exactly the changes after `offset`. The error is fatal unless waiting may help.
-    /// `None` means that the stream can continue.
-    /// It adjusts the GTIDs of `offset`: it removes them if the server has none, and adds the purged ones of excluded
-    /// sources.
+    /// Why the server cannot send exactly the changes after `offset`, or `None` if the stream can continue. That error
+    /// is fatal unless waiting may help. The outer `Err` means that the check itself has failed.
+    ///
+    /// It adjusts the GTIDs of `offset`, which identify the transactions that are already captured. It removes them if
+    /// the server has none, and adds the purged ones of the servers that the connector's settings exclude.
     pub(super) async fn gap(&self, wire: &mut Wire, offset: &mut Offset) -> Result<Option<Error>> {
         let lost = |reason: String| Ok(Some(Error::fatal(reason)));
         let stored = &offset.position;
         let files = self.files().await?;
         let end = files.iter().find(|end| end.file == stored.file);
+        // Like `stored.file_id`, this is the id of the server that created the file, and the time of its creation.
         let id = if end.is_some() { self.identify(&stored.file).await? } else { None };
         offset.gtids = offset.gtids.take().filter(|_| self.has_gtids);
 
-        // The file with the stored name is another one. That is harmless only after a failover, which GTIDs and another
-        // server id allow.
+        // The file with the stored name is not the one that was read. That is harmless only after a failover: the file
+        // is then from another server, and the GTIDs replace the position.
         if let (Some(old), Some(new)) = (stored.file_id, id)
             && old != new
             && (offset.gtids.is_none() || old.0 == new.0)
@@ -242,6 +245,7 @@ impl Server {
         }
 
         let is_missing = end.is_none_or(|end| end.pos < stored.pos);
+        // Without GTIDs, only the position can be checked. With them, `own` is the set of captured transactions.
         let Some(own) = &mut offset.gtids else {
             return if is_missing { lost(format!("the binlog at {stored} has been purged")) } else { Ok(None) };
         };
@@ -256,20 +260,23 @@ impl Server {
         let partial = offset.partial.as_ref().and_then(|(gtid, _)| GtidSet::parse(gtid));
         if let Some(own) = std::iter::once(&*own).chain(&partial).find(|set| !executed.contains(set)) {
             let reason = format!("the server has the transactions `{executed}`, but `{own}` were captured");
-            // In the same file, the commit is only waiting, as for a semisynchronous replica.
+            // If the same server has another file under the stored name, or none, its binlog was reset. In the same
+            // file, the commit is only waiting, as for a semisynchronous replica. Another server may still catch up.
             if id != stored.file_id && stored.file_id.is_some_and(|id| id.0.to_string() == self.variable("server_id")) {
                 return lost(format!("the binlog was reset: {reason}"));
             }
             return Ok(Some(Error::failed(format!("{reason}; let it catch up, or reset the connector's offsets"))));
         }
 
-        // If this server's file was purged, the oldest file follows all captured transactions. After a reset or a
-        // restore it does not, and their ids now belong to other transactions.
+        // If this server has purged the stored file, all captured transactions precede its oldest remaining file. After
+        // a reset or a restore they do not, and their ids belong to other transactions.
         let is_own_file = stored.file_id.is_some_and(|id| id.0.to_string() == self.variable("server_id"));
         if let Some(oldest) = files.first().filter(|_| is_own_file && end.is_none()) {
-            // On MySQL, only the transactions of this server's own UUID are checked.
+            // On MySQL, only the transactions of this server's own UUID are checked: `merge` adds those whose UUID the
+            // closure accepts. MariaDB's GTIDs have no UUIDs, so all are checked.
             let mut captured = if self.is_mariadb { own.clone() } else { GtidSet::default() };
             captured.merge(own, |uuid| uuid == self.variable("server_uuid"));
+            // The transactions before the oldest file.
             let before = match self.is_mariadb {
                 true => {
                     self.offset_at(wire, Position::new(&oldest.file, FIRST_POSITION)).await?.gtids.unwrap_or_default()
@@ -282,8 +289,8 @@ impl Server {
             }
         }
 
-        // MySQL must not have purged a transaction that is yet to be captured. Those of the sources that the
-        // `gtid.source` lists leave out count as captured.
+        // MySQL must not have purged a transaction that is yet to be captured. Those from the servers that
+        // `gtid.source.includes` or `gtid.source.excludes` leaves out are not wanted, so they count as captured.
         if !self.is_mariadb {
             let purged = gtids(wire, "@@global.gtid_purged").await?;
             let sources = self.settings.gtid_sources.as_ref();
@@ -293,7 +300,8 @@ impl Server {
             }
         }
 
-        // Last, the server itself decides whether it can start there. The replica id 0 displaces no other reader.
+        // Last, the server itself decides whether it can start there. It would end another stream with the same replica
+        // id, which the id 0 avoids.
         match Binlog::open(self, 0, stored, Some(own)).await {
             Err(error) if code(&error) == Some(CANNOT_READ_BINLOG) => {
                 lost(format!("the binlog after `{own}` has been purged, or has diverged: {error}"))

@@ -33,10 +33,12 @@ pub(super) struct ShapeColumn {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub charset: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    /// The members of an ENUM or SET.
     pub labels: Vec<String>,
 }
 
-/// The types that a table map without metadata can tell apart.
+/// A name for the group of types that look alike in a TABLE_MAP event of the binlog, if the event lacks its optional
+/// metadata (signedness, character sets and geometry types). Equal names mean that two definitions of a column match.
 pub(super) fn family(sql: SqlType) -> &'static str {
     match sql {
         // The widths are 1, 2, 3, 4 and 8 bytes, and the clamp maps 8 to the last name.
@@ -99,7 +101,7 @@ impl ShapeColumn {
 impl Shape {
     /// The shape of a table as the catalog describes it.
     pub(super) fn of(definition: &Definition) -> Shape {
-        // SHOW CREATE TABLE has each index on a line of its own.
+        // SHOW CREATE TABLE has each index on a line of its own. A column's line starts with its quoted name.
         let indexes = || definition.ddl.lines().map(str::trim_start).filter(|line| !line.starts_with('`'));
         Shape {
             columns: definition.columns.iter().map(ShapeColumn::of).collect(),

@@ -42,7 +42,8 @@ pub(super) fn missing_table(name: &Name) -> Error {
     Error::data(format!("the signal table does not exist; run CREATE TABLE {name} ({columns})"))
 }
 
-/// The quoted name of the sender's lock, or with `content` that of its confirmation.
+/// The quoted name of a lock. An empty `content` gives the sender's lock, and a signal's hex text gives the lock that
+/// confirms that signal.
 fn lock_name(settings: &Settings, content: &str) -> String {
     let name = format!("{} {content}", settings.config.text("database.server.id"));
     // The name of a lock has at most 64 characters, so it holds only a part of the digest.
@@ -96,10 +97,12 @@ impl Inbox {
     }
 }
 
-/// Checks a signal and passes it to the task.
+/// Checks a signal and passes it to the task. Without a signal table, it waits for the task's confirmation.
 pub(super) async fn send(server: &Arc<Server>, signal: &Signal) -> Result<()> {
     let settings = &server.settings;
+    // The catalog is a MySQL connection, `wire`, with the queries for the captured tables and their definitions.
     let mut catalog = Catalog::connect(server).await?;
+    // `source` is Debezium's name for the channel through the database. Only `initial_only` does not stream.
     if !settings.streams() || !has_channel(&settings.config, "source") {
         return Err(Error::data(
             "signals need `source` in `signal.enabled.channels`, and a `snapshot.mode` that streams",
@@ -111,7 +114,8 @@ pub(super) async fn send(server: &Arc<Server>, signal: &Signal) -> Result<()> {
         let tables = catalog.tables().await?;
         let ids = Vec::from_iter(tables.iter().map(Name::to_string));
         for job in request.jobs(&settings.config, &ids)? {
-            // A job that replaces rows can also read a table without a key.
+            // `tables` is sorted by these ids. A job that `replaces` is a repair: the downstream copies of the table
+            // then remove the rows that it did not read. Such a job can also read a table without a key.
             if let Some(index) = ids.binary_search(&job.table).ok().filter(|_| !job.replaces) {
                 // Any other job needs a key in whose order to read.
                 let definition = catalog.describe(&tables[index]).await?.unwrap_or_default();
@@ -141,8 +145,9 @@ pub(super) async fn send(server: &Arc<Server>, signal: &Signal) -> Result<()> {
 
     let own = lock_name(settings, "");
     let confirmation = lock_name(settings, &content);
-    // LENGTH only puts the signal into the statement, and SLEEP keeps that in the process list. So the loop runs four
-    // times a second. The last column is null until the task holds the confirmation lock.
+    // LENGTH only puts the signal into the statement, and SLEEP keeps that in the process list, so the loop runs four
+    // times a second. The task finds this session as the holder of the lock `own`, which lets one sender through at a
+    // time. The last column is NULL, which `row` returns as empty, until the task holds the confirmation lock.
     let wait = format!("SELECT LENGTH('{content}'), GET_LOCK({own}, 0), SLEEP(0.25), IS_USED_LOCK({confirmation})");
     for _ in 0..DELIVERY_SECONDS * 4 {
         if !catalog.wire.row::<4>(&wait).await?[3].is_empty() {

@@ -61,12 +61,14 @@ pub(super) async fn check(capture: &mut Capture) -> Result<()> {
 /// It ends early, with its cursor in the offset, if only the end of the view can release a table.
 pub(super) async fn run(capture: &mut Capture, mut view: View, is_resumed: bool) -> Result<()> {
     capture.host.set_detail("phase", "snapshot".into());
-    // An open incremental read must start again. Otherwise copies would remove the rows that this snapshot repeats.
+    // An incremental snapshot that is in progress must start again. Otherwise the copies of its table would remove
+    // the rows that this snapshot repeats, because those lack the incremental snapshot's marks.
     capture.queue.abandon_read();
     view.wire.timeout = READ_TIMEOUT;
     // A rollback to this savepoint releases the tables that were read since, and keeps the view.
     view.wire.query("SAVEPOINT unlocked").await?;
 
+    // `Altered` tracks which of the view's tables DDL has changed since the view began.
     let mut altered = Altered::since(&view, &capture.server);
     // A view that is ahead of its position has changes that the stream repeats.
     let may_repeat = is_resumed || view.may_be_ahead;
@@ -129,7 +131,8 @@ async fn wait_unlocked(
     }
     // MariaDB keeps the locks until the transaction ends. A new view repeats rows of tables without a key, so in that
     // case the snapshot keeps this one until DDL waits for it.
-    // A new view can take over only if this table and all later ones have a key.
+    // A new view can take over only if this table and all later ones have a key, and if the connector
+    // streams the binlog afterwards, which it does unless `snapshot.mode` is `initial_only`.
     let mut can_resume = is_ordered && capture.settings.streams();
     for name in &tables[index + 1..] {
         can_resume = can_resume && capture.catalog.describe(name).await?.is_none_or(|table| !table.key.is_empty());
@@ -148,6 +151,7 @@ async fn wait_unlocked(
 async fn has_waiting_ddl(wire: &mut Wire, tables: &[Name]) -> Result<bool> {
     for name in tables {
         let sql = format!("SET STATEMENT lock_wait_timeout = 0 FOR SELECT 1 FROM {} LIMIT 0", name.sql());
+        // `if_available` ignores a missing table or privilege, and syntax that the server does not know.
         match if_available(wire.query(&sql).await) {
             Err(error) if code(&error) == Some(LOCK_WAIT_TIMEOUT) => return Ok(true),
             outcome => drop(outcome?),
@@ -156,7 +160,8 @@ async fn has_waiting_ddl(wire: &mut Wire, tables: &[Name]) -> Result<bool> {
     Ok(false)
 }
 
-/// Reads the table at `index`, after the key in `stored` if it can continue there. It breaks if the view has to end.
+/// Reads the table at `index`, after the key in `stored` if it can continue there. `wire` is the view's connection.
+/// It returns `Break` if only the end of the view can release a table's lock, as on MariaDB.
 /// `may_repeat` says that consumers can get rows of this table twice.
 async fn read(
     capture: &mut Capture,
@@ -186,6 +191,7 @@ async fn read(
         }
     }
 
+    // `Table` adds the schemas and conversions for the events to the definition.
     let table = capture.table(definition)?;
     if !table.definition.is_transactional {
         table.warn(
@@ -193,7 +199,8 @@ async fn read(
             "writers wait while the snapshot reads this table, and it can include later changes; use InnoDB",
         );
     }
-    // Repeated rows do harm only without a key. With `auto.repair`, a later read of the table removes them.
+    // Repeated rows do harm only without a key. With `auto.repair`, the report requests a later read of the table,
+    // which removes them. Otherwise the repeats can only be reported to the user.
     if may_repeat && !table.has_key() && capture.repairs.is_automatic() {
         capture.repairs.report_repeats(&mut capture.queue, &table.id);
     } else if may_repeat && !table.has_key() {
@@ -204,6 +211,7 @@ async fn read(
 
     // A user's query runs as it is, without an order.
     let order = Order { table: &table, key: if custom.is_some() { &[] } else { &table.definition.key } };
+    // `signature` changes with the key's columns, types and collations. A stored key is valid only for the same one.
     let mut cursor = Cursor {
         table: name.to_string(),
         order: order.signature(),
@@ -212,14 +220,17 @@ async fn read(
         selection: selection(&settings.config),
     };
 
-    // Without the stream, a row whose key has moved before `last` would be lost.
+    // An update may have moved an unread row's key to before `last`. Only the binlog stream after the snapshot delivers
+    // that row, so without `streams` the table is read from its start.
     let is_begun = stored.table == cursor.table;
     let last = stored.last.as_ref().filter(|_| is_begun && stored.order == cursor.order && settings.streams());
     if is_begun && last.is_none() {
+        // Repeated rows are normal without exactly-once delivery, and `report_restart` then does nothing.
         let reason = "continuing needs an unchanged unique key, no custom query, and a `snapshot.mode` that streams";
         capture.report_restart(&table.id, reason)?;
     }
 
+    // The query selects the rows after the key `last` in key order, or all rows if that is `None`.
     let sql = |last: Option<&_>| custom.map_or_else(|| order.query(&order.bound(">", last), ""), str::to_owned);
     let mut select = Select::start(wire, &sql(last), &table, custom.is_some()).await?;
     // The marker of the first row is `true`, like that of any other row, if the table continues in its middle.
@@ -231,7 +242,8 @@ async fn read(
 
     let mut cells = Vec::new();
     let mut rows = 0_u64;
-    // If a query without an order has to run again, `reread` skips the rows that were emitted before.
+    // If a query without an order has to run again, `reread` skips the rows that were emitted before. It fails if their
+    // checksum shows that the rows have come in another order.
     let mut reread = Reread::default();
     loop {
         let row = select.next(wire, &mut cells).await?;
@@ -244,9 +256,10 @@ async fn read(
             let estimate = table.definition.estimated_rows;
             let detail = json!({"table": cursor.table, "table_rows_read": rows, "table_rows_estimated": estimate, "tables_left": tables_left});
             capture.host.set_detail("snapshot", detail);
-            // The worker takes no batch, as in a pause. So the snapshot releases its locks, waits, and runs the query
-            // again.
+            // The worker is not taking batches, for example because the connector is paused. So the snapshot releases
+            // its locks, waits, and runs the query again after the last row of the full batch.
             if waiting::is_blocked(&capture.batches).await {
+                // This closes the connection that blocks writers with `snapshot.locking.mode=extended`.
                 capture.lock = None;
                 select.cancel(wire, &connection, &mut capture.catalog.wire).await?;
                 if Box::pin(wait_unlocked(capture, wire, tables, index, !order.key.is_empty())).await?.is_break() {
@@ -264,16 +277,19 @@ async fn read(
             reread.add(&row);
         }
         source.marker = if rows == 0 { source.marker } else { "true" };
+        // `r` is Debezium's operation for a row of a snapshot.
         capture.events.row("r", &table, &cells, &source)?;
         rows += 1;
         capture.batch_bytes += row.len();
-        // The cursor matters only at the end of a batch, where it is stored.
+        // The cursor matters only at the end of a batch, where it is stored. `literals` is the row's key in SQL, or
+        // `None` if the read has no order or the key has a null.
         if capture.is_full() {
             cursor.last = order.literals(&cells);
             capture.offset.snapshot = Some(cursor.clone());
         }
     }
 
+    // Without new rows, the last record belongs to another table, or has been sent.
     if rows > 0 {
         capture.offset.snapshot = Some(Cursor { is_complete: true, ..cursor });
         // The very first row of the snapshot keeps its marker, even if it is its table's only row.

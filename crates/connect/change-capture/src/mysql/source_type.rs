@@ -15,6 +15,8 @@ pub(super) struct SourceType {
 impl SourceType {
     /// Splits a type such as `decimal(10,2) unsigned` into its name and its arguments.
     pub(super) fn of(column: &Column) -> SourceType {
+        // `declared` is the catalog's type. `logged` is the binlog's, and is set where the catalog's is missing or may
+        // be newer.
         let declared = column.logged.as_ref().unwrap_or(&column.declared);
         let (base, rest) = declared.split_once('(').unwrap_or((declared, ""));
         let (arguments, suffix) = rest.rsplit_once(')').unwrap_or_default();
@@ -42,9 +44,11 @@ impl SourceType {
 }
 
 /// The type in DDL according to a table map, the binlog event that describes a table. It is `None` where the catalog's
-/// type in `declared` is more exact. A table map has all of a string's type, but no display widths.
+/// type in `declared` is more exact. The catalog is the server's `information_schema`, which may be newer than the
+/// event. A table map has all of a string's type, but no display widths, such as that in `int(11)`.
 pub(super) fn logged(column: &Column, layout: &Layout) -> Option<String> {
-    // The prefix for a width in bytes, which is that of an integer or of a string's length.
+    // The prefix for a width in bytes, which is that of an integer or of a string's length. `usual` is the prefix for
+    // two bytes: `small` for an integer, and none for TEXT and BLOB.
     let size = |width, usual| match width {
         1 => "tiny",
         2 => usual,
@@ -53,6 +57,8 @@ pub(super) fn logged(column: &Column, layout: &Layout) -> Option<String> {
     };
     let with_digits = |name: &str, digits| if digits == 0 { name.to_owned() } else { format!("{name}({digits})") };
     let varying = if layout.is_fixed { "" } else { "var" };
+    // Only CHAR, VARCHAR and their binary forms have a `length`. `declared` is empty if the column is known only from
+    // the binlog.
     Some(match (column.sql, column.length) {
         // Only the catalog's type has MariaDB's COMPRESSED attribute.
         _ if layout.is_compressed && !column.declared.is_empty() => return None,
@@ -74,7 +80,7 @@ pub(super) fn logged(column: &Column, layout: &Layout) -> Option<String> {
         (SqlType::Time(digits), _) => with_digits("time", digits),
         (SqlType::DateTime(digits), _) => with_digits("datetime", digits),
         (SqlType::Timestamp(digits), _) => with_digits("timestamp", digits),
-        // The other variants have the names of their types.
+        // The other variants have the names of their types. `SourceType::of` converts them to upper case.
         (other, _) => format!("{other:?}"),
     })
 }

@@ -8,7 +8,7 @@ use super::binlog::Event;
 use super::catalog::{Catalog, Name};
 use super::input::{Input, bit, text};
 
-/// A bit of the SQL mode.
+/// The position of this flag's bit in the SQL mode.
 const NO_BACKSLASH_ESCAPES: usize = 20;
 
 /// The parts of a QUERY event.
@@ -28,12 +28,13 @@ impl Query {
     /// Returns `None` if the event is truncated.
     pub(super) fn parse(event: &Event) -> Option<Query> {
         let mut input = Input(&event.body);
+        // `le` reads a little-endian integer of the given number of bytes.
         let thread = input.le(4)?;
         let duration = input.le(4)?;
         let database_length = input.byte()?;
         let _error = input.le(2)?;
         let variables_length = input.le(2)?;
-        // LOAD DATA has a longer header.
+        // The event of LOAD DATA, which has the code 18, has a longer header.
         input.take(if event.code == 18 { 13 } else { 0 })?;
         let mut variables = Input(input.take(variables_length as usize)?);
         let mut has_escapes = true;
@@ -44,6 +45,7 @@ impl Query {
                 // the SQL mode, 6 for the catalog, and 4 for the character sets, of which the client's comes first.
                 Some(0 | 3) => variables.take(4)?,
                 Some(1) => variables.take(8).inspect(|mode| has_escapes = !bit(mode, NO_BACKSLASH_ESCAPES))?,
+                // The catalog is a string after a length of one byte.
                 Some(6) => variables.prefixed(1)?,
                 Some(4) => break variables.le(2)? as usize,
                 // An unknown variable has an unknown length. The collation 0 stands for an unknown one.
@@ -53,6 +55,7 @@ impl Query {
         let database = text(input.take(database_length.into())?);
         // The database's name ends with a zero byte.
         input.byte()?;
+        // `tail` returns the rest of the event, and decompresses it if MariaDB has compressed it.
         Some(Query {
             thread: thread as u32,
             duration: duration as u32,
@@ -65,6 +68,7 @@ impl Query {
 
     /// The statement's text and kind.
     pub(super) async fn decode(&self, catalog: &mut Catalog) -> Result<(Text, Statement)> {
+        // UTF-8, the default, is assumed if the collation is unknown.
         let charset = if self.collation == 0 { Default::default() } else { catalog.charset(self.collation).await?.0 };
         let sql = charset.decode(&self.sql).unwrap_or_else(|| text(&self.sql).into());
         // The tokenizer always takes a backslash for an escape, so literal ones are doubled for it.
@@ -110,13 +114,15 @@ impl Action {
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Ddl {
     pub action: Action,
-    /// The name of a database has an empty table.
+    /// The tables that it names. A database appears as a name whose table is empty.
     pub names: Vec<Name>,
     /// Whether it can remove, add or convert rows.
     pub changes_rows: bool,
     /// Whether it can add or drop a unique index. That is the key of a table without a primary one.
     pub changes_index: bool,
+    /// Whether it is RENAME TABLE, or an ALTER TABLE that names a further table, as with RENAME TO.
     pub renames: bool,
+    /// Whether it has the type BOOL or BOOLEAN. Such a column is captured as an integer, which gets a warning.
     pub has_boolean: bool,
 }
 
@@ -282,10 +288,14 @@ impl Parser<'_> {
         !all.split(ends_clause).all(is_harmless)
     }
 
-    /// Reads the rest of CREATE, ALTER, DROP or RENAME. `renames` is true for RENAME TABLE.
+    /// Reads the rest of CREATE, ALTER, DROP or RENAME. `renames` is true for RENAME TABLE. The result is `Other`
+    /// unless the statement is about a table, an index or a database.
+    ///
+    /// A list of words, as in `eat("OR IGNORE")`, matches any one of them, and is not a phrase.
     fn ddl(&mut self, action: Action, renames: bool) -> Statement {
         self.eat("ONLINE");
-        // CREATE OR REPLACE drops the old table, and ALTER IGNORE deletes the rows that violate a new unique key.
+        // CREATE OR REPLACE drops the old table, and ALTER IGNORE deletes the rows that violate a new unique key. A
+        // rename changes which rows a name has. The binlog has no row events for any of these.
         let changes_rows = self.eat("OR IGNORE") || action == Action::Drop || renames;
         let mut ddl = Ddl { action, changes_rows, renames, ..Ddl::default() };
         // PRIMARY also counts in quotes, because DROP INDEX names the primary key that way.
@@ -298,7 +308,9 @@ impl Parser<'_> {
             let name = if self.eat("DEFAULT CHARACTER CHARSET COLLATE") { self.database.into() } else { self.word() };
             ddl.names.push(Name::new(&name, ""));
         } else if self.eat("INDEX") && self.seek("ON") {
-            // CREATE INDEX and DROP INDEX count as an ALTER of their table.
+            // CREATE INDEX and DROP INDEX count as an ALTER of their table. A change of the primary key counts as one
+            // of the rows, because they get other keys. DROP INDEX does not say whether the index is unique, so any
+            // may be.
             let names = vec![self.name()];
             let changes_index = action == Action::Drop || is_unique;
             ddl = Ddl { action: Action::Alter, names, changes_rows: has_primary, changes_index, ..Ddl::default() };
@@ -324,6 +336,8 @@ impl Parser<'_> {
                 if !self.eat("COLUMN INDEX KEY") {
                     self.skip("TO AS");
                     ddl.names.push(self.name());
+                    // A further table is dropped, renamed, or exchanges its rows with a partition. RENAME TABLE has the
+                    // action `Alter` too, so only DROP leaves `renames` false.
                     ddl.changes_rows = true;
                     ddl.renames = action == Action::Alter;
                 }
@@ -367,7 +381,7 @@ fn is_harmless(clause: &[Token<'_>]) -> bool {
                 && (!has("TIMESTAMP") || has("NULL"))
                 && !clause.windows(2).any(|pair| is(&pair[0], if is(&pair[1], "NULL") { "NOT" } else { "DEFAULT" }))
         }
-        // The server drops the rows that no new list has.
+        // With `VALUES IN`, the partitions are lists of values, and the server drops the rows that no new list has.
         "REORGANIZE" => !has("IN"),
         // UNION chooses the tables of a MERGE table. Only the listed engines are known to keep the rows.
         _ => is(verb, HARMLESS) && !has("UNION") && (!has("ENGINE") || names("InnoDB MyISAM Aria RocksDB")),

@@ -1,8 +1,9 @@
 //! Follows the binlog from transaction to transaction, and keeps the offset.
 //!
 //! The capture holds the offset and the batch that is being built. `changes` turns events into records, and its
-//! `backfill` runs incremental snapshots between transactions. An offset's `processed` counts the events and rows that
-//! are done in a partly captured transaction. Large futures are boxed to keep that of the main loop small.
+//! `backfill` runs incremental snapshots between transactions. An offset's `processed` is a pair for a partly captured
+//! transaction: the events that are done, from BEGIN on, and the rows that are done of the next event. Large futures
+//! are boxed to keep that of the main loop small.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +64,7 @@ impl<'a> Stream<'a> {
             stored.file == binlog.position.file && stored.file_id.is_none_or(|id| Some(id) == binlog.position.file_id);
         // The schema history gets the tables that it lacks, as they are where the stream starts.
         Box::pin(super::history::complete(capture, if is_local { &stored } else { &binlog.position })).await?;
+        // `backfill.streamed`, the end of the last streamed transaction, starts as the present end of the binlog.
         let backfill = Backfill::new(server.end(&mut capture.catalog.wire).await?);
         let changes = Changes::new(capture, backfill);
         let prepared = Prepared::default();
@@ -96,7 +98,8 @@ impl<'a> Stream<'a> {
             }
 
             let Changes { capture, backfill, .. } = &mut self.changes;
-            // Rows must not come between the two parts of a transaction that a restart has split.
+            // `queue` has the tables that wait for an incremental snapshot. Their rows must not come between the two
+            // parts of a transaction that a restart has split.
             let may_read = until.is_none() && !self.is_at_start && capture.queue.current().is_some();
             // After a step of an incremental snapshot, the next one follows at once unless the binlog has input.
             if may_read && Box::pin(backfill.step(capture, &self.binlog.position)).await? && !self.binlog.has_input() {
@@ -150,11 +153,13 @@ impl<'a> Stream<'a> {
 
     /// Emits the records of a complete transaction, and moves the offset past it.
     async fn process(&mut self, mut transaction: Transaction) -> Result<()> {
-        // The view of a read can lack an XA commit that is before its position.
-        // `is_seen` says that the running read of a table without a key already has this transaction's rows.
+        // An incremental snapshot may be reading a table without a key, as it was at the offset `view`. `is_seen` says
+        // that this read already has the transaction's rows, so its changes need not restart the read. An XA commit
+        // never counts, because it can be before `view` and still be invisible to the read.
         let is_seen = self.changes.backfill.view().is_some_and(|view| !self.is_invisible(&transaction, view));
         self.changes.backfill.is_seen = is_seen && transaction.ending != Ending::XaCommit;
 
+        // The binlog has been read to the end of this transaction, so `self.binlog.position` is that end.
         let capture = &mut *self.changes.capture;
         let gtid = transaction.gtid.take();
         let offset = &mut capture.offset;
@@ -163,12 +168,13 @@ impl<'a> Stream<'a> {
         let is_inherited = is_at_start && offset.position.file_id.is_none();
         // After DDL, Debezium's GTIDs are one behind its position.
         // So the server sends that statement again. It ends at the stored position, and has about the stored time.
+        // DDL has no BEGIN, and so is not `is_explicit`.
         let is_repeated = is_inherited
             && !transaction.is_explicit
             && offset.position.is(&self.binlog.position)
             && offset.seconds.abs_diff(transaction.seconds.into()) <= 1;
         // The counts in `processed` belong to the transaction at the stored position. If another one comes first, as
-        // after a failover, and the counts are beyond its BEGIN, then `emit` must find the row again.
+        // after a failover, and the counts are beyond `(1, 0)`, which is only BEGIN, `emit` must find the row again.
         let is_elsewhere = !is_at_start || !offset.position.is(&transaction.begin);
         self.is_split = is_elsewhere && offset.processed > (1, 0);
         if is_elsewhere && !self.is_split {
@@ -178,7 +184,9 @@ impl<'a> Stream<'a> {
         offset.seconds = transaction.seconds.into();
         offset.server_id = transaction.server_id.into();
         offset.position = transaction.begin.clone();
+        // `batch_bytes` is the input that the batch's records may keep in memory, and an empty batch keeps none.
         capture.batch_bytes += if capture.record_count() > 0 { transaction.bytes } else { 0 };
+        // `changes.end` is the position after this transaction.
         self.changes.end.clone_from(&self.binlog.position);
         // The marker is the value of `source.snapshot`.
         self.changes.source = Source {
@@ -197,7 +205,8 @@ impl<'a> Stream<'a> {
             _ if is_repeated => {}
             // A transaction that was rolled back can still have statements whose effects remain.
             Ending::Commit | Ending::Rollback => self.emit(transaction, is_inherited).await?,
-            // The rows of an XA transaction are logged at its prepare, and emitted only at its commit.
+            // The rows of an XA transaction are logged at its prepare, and emitted only at its commit. `note` remembers
+            // the transaction at its prepare, and forgets it at its rollback.
             Ending::XaPrepare | Ending::XaRollback => self.prepared.note(transaction, &self.server),
             Ending::XaCommit => match Box::pin(self.prepared.take(&transaction, &self.server)).await? {
                 Some(prepared) => {
@@ -215,11 +224,14 @@ impl<'a> Stream<'a> {
 
         // `emit` clears this flag, so it remains only if this transaction had no records to continue.
         if self.is_split {
+            // The first two arguments are the subject and the kind of the report. With exactly-once delivery,
+            // `inexact.copy.handling.mode` can make it stop the task.
             self.changes.capture.report_repeats("binlog", "failover", SPLIT)?;
         }
         let offset = &mut self.changes.capture.offset;
         offset.position = self.binlog.position.clone();
         offset.processed = (0, 0);
+        // An offset without GTIDs gets them in `tick`, which checks that they include those in `unlisted`.
         if let Some(gtid) = gtid {
             offset.gtids.as_mut().unwrap_or(&mut self.unlisted).add(&gtid);
         }
@@ -232,6 +244,8 @@ impl<'a> Stream<'a> {
     async fn rejoin(&mut self, transaction: &mut Transaction) -> Result<()> {
         let Changes { capture, source, .. } = &mut self.changes;
         let row = std::mem::take(&mut capture.offset.processed).1;
+        // `partial` has the GTID of the partly captured transaction, and a checksum of its rows up to the end of the
+        // next event. `find` returns this server's number for that event.
         if let Some((gtid, checksum)) = &capture.offset.partial
             && source.gtid.as_ref() == Some(gtid)
             && let Some(number) = transaction.find(*checksum, &self.server).await?
@@ -281,6 +295,7 @@ impl<'a> Stream<'a> {
         envelopes.end(|| changes.source.transaction_id(), changes.source.time_us);
         // The offset of Debezium's END record points at the commit.
         // If the stored count has reached the last event, the END record was written before, and is removed again.
+        // `max(2)` keeps a count of 0, which means that nothing was processed, from matching.
         if changes.capture.offset.processed.0 >= number.max(2) - 1 {
             envelopes.records.truncate(count);
         }

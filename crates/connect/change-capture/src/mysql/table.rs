@@ -23,6 +23,7 @@ const UNFIT: &str = "does not fit its schema, as with a zero date, or text that 
 struct Conversion {
     /// The position of the column in a row.
     index: usize,
+    /// Converts the column's cells to values, and has the schema of those values.
     codec: Codec,
     mask: Option<Mask>,
     /// A bit for each kind of warning that it has had.
@@ -44,8 +45,9 @@ pub(super) struct Table {
     pub database: Text,
     pub name: Text,
     pub topic: Text,
+    /// The schema of its change events, which have the row before and after the change.
     pub envelope: Schema,
-    /// The headers of its events, if a column was renamed or has taken the name of another.
+    /// The event headers with the columns' ids and former names, if a column was renamed or has taken another's name.
     pub column_headers: [Option<Header>; 2],
     key: Fields,
     row: Fields,
@@ -55,7 +57,9 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// Builds the schemas of the key and the row. `ids` has the renames of the table's columns, if there were any.
+    /// Builds the schemas of the key and the row from the table's columns and key in `definition`. `ids` has the
+    /// renames of the columns, and is `None` if there were none. `envelopes` supplies the schema of a change event
+    /// around the row.
     pub(super) fn new(
         definition: Definition,
         ids: Option<&ColumnIds>,
@@ -68,8 +72,9 @@ impl Table {
         let id = definition.name.to_string();
         let topic = topic(&definition.name.database, &definition.name.table, config);
         let names: Vec<String> = columns.iter().map(|column| format!("{id}.{}", column.name)).collect();
-        // A column's rule is the name by which the lists and masks select it. After a rename, that can be an earlier
-        // name.
+        // A column's rule is the name by which the include and exclude lists and the masks select it. After a rename,
+        // that can be an earlier name. The argument `&[]` stands for the parents of a partition, which only PostgreSQL
+        // has.
         let rule = |column: &Column| {
             selection.rule_name(
                 &definition.name.database,
@@ -88,6 +93,7 @@ impl Table {
             for &index in indexes {
                 let column = &columns[index];
                 let name = &names[index];
+                // `is_boolean` is true if a configured converter turns this TINYINT column into a boolean.
                 let mut codec = Codec::new(column, settings.is_boolean(name, column)?, config);
                 let mask = selection.mask(&rules[index])?.filter(|_| !is_key);
                 if let Some(mask) = &mask {
@@ -95,10 +101,13 @@ impl Table {
                     if !selection.admits(name, &rules[index], &codec.schema, config.warnings())? {
                         continue;
                     }
-                    // A column without a declared length counts as unlimited.
+                    // This notes the mask in the schema's parameters. A column without a declared length counts as
+                    // unlimited.
                     codec.schema = mask.describe(codec.schema, column.length.unwrap_or(usize::MAX));
                 }
-                // As in Debezium, a key and a column that is replaced or truncated have no source type.
+                // The source type is the column's type in MySQL. It is added to the schema's parameters if
+                // `column.propagate.source.type` selects the column, or `datatype.propagate.source.type` its type. As
+                // in Debezium, a key and a column that is replaced or truncated do not get it.
                 let source = SourceType::of(column);
                 if !is_key
                     && matches!(mask, None | Some(Mask::Hash { .. }))
@@ -114,6 +123,7 @@ impl Table {
             };
             let name = schema_name(config, &topic, if is_key { "Key" } else { "Value" });
 
+            // The row is optional, because an event lacks it before an insert and after a delete.
             Ok(Fields {
                 schema: row_schema(name, conversions.iter().map(field))?.with_optional(!is_key),
                 conversions,
@@ -123,7 +133,8 @@ impl Table {
 
         let mut captured = Vec::new();
         for (index, column) in columns.iter().enumerate() {
-            // The binlog has the hidden columns of some indexes.
+            // The server adds hidden columns for some indexes. They appear in the binlog, but are not the user's data.
+            // A column that only the binlog describes has no `declared` type.
             let is_hidden = column.declared.is_empty()
                 && ["DB_ROW_HASH_", "!hidden!"].iter().any(|prefix| column.name.starts_with(prefix));
             if !is_hidden && selection.columns.allows(&rules[index])? {
@@ -138,8 +149,8 @@ impl Table {
         }
         let key = fields(if configured.is_empty() { &definition.key } else { &configured }, true)?;
         let row = fields(&captured, false)?;
-        // The table's own key can expose an excluded or masked column. That is a warning, or with `auto.repair` an
-        // error.
+        // The table's own key can expose an excluded or masked column. That is a warning. With `auto.repair` it is an
+        // error, because the task may then read the whole table again unasked, and so publish every key.
         for Conversion { index, codec, .. } in key.conversions.iter().filter(|_| configured.is_empty()) {
             selection.check_key(&names[*index], &rules[*index], &codec.schema, config)?;
         }
@@ -197,6 +208,8 @@ impl Table {
         for conversion in &fields.conversions {
             let codec = &conversion.codec;
             let cell = cells.get(conversion.index).unwrap_or(&Cell::Null);
+            // `convert` returns `None` if the schema cannot hold the value. If it changes the value, `loss` describes
+            // how.
             let mut loss = None;
             let value = match codec.convert(cell, &mut loss) {
                 Some(value) => value,
@@ -206,7 +219,8 @@ impl Table {
             if let Some(loss) = loss {
                 // An unsigned number that becomes negative stays unique.
                 let is_wrapped = matches!((cell, &value), (Cell::Integer(_), Value::Int64(_)));
-                // With `is_exact`, `inexact` fails the task. In a key, any other loss can make two rows share that key.
+                // `is_exact` means that the task must fail rather than copy inexactly, which `inexact` then does. In a
+                // key, any other loss can make two rows share that key.
                 if is_wrapped && self.settings.is_exact {
                     let column = &self.definition.columns[conversion.index].name;
                     self.settings.inexact(&self.id, "changed", format_args!("a value of {column} has {loss}"))?;
@@ -264,8 +278,8 @@ impl Table {
         Ok(())
     }
 
-    /// Stores that a value was not copied exactly.
-    /// `bit` identifies the kind in `warned`, so each column reports each kind once.
+    /// Reports that the copies of this table differ from it, because a value was not converted exactly. `bit`
+    /// identifies the kind in `warned`, so each column reports each kind once.
     #[cold]
     fn warn_once(&self, conversion: &Conversion, bit: u8, kind: &str, message: impl Display) {
         if conversion.warned.fetch_or(bit, Ordering::Relaxed) & bit == 0 {

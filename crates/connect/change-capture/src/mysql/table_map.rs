@@ -1,7 +1,8 @@
 //! Reads a table's definition from its TABLE_MAP event, which describes the table at that point of the binlog.
 //!
 //! Every such event has the types. `binlog_row_metadata=MINIMAL` adds signedness and character sets, and `FULL` adds the
-//! names, the labels and the key. A [`Shape`] supplies what is missing.
+//! names, the labels and the key. A [`Shape`], which is the connector's own record of the table's definition, supplies
+//! what is missing. Labels are the members of an ENUM or a SET.
 
 use connect_api::{Bytes, Error, Result};
 
@@ -11,9 +12,11 @@ use super::rows::Layout;
 use super::shape::{Shape, ShapeColumn, family};
 use super::source_type;
 
+/// MySQL's id of the collation `binary`, which marks a string as bytes.
 const BINARY_COLLATION: usize = 63;
 const MAX_COLUMNS: usize = 4096;
-/// The fields of the optional metadata. The character sets of columns follow each default character set.
+/// The type bytes of the fields of the optional metadata. The field after each default character set lists the
+/// character set of each column instead.
 const SIGNEDNESS: usize = 1;
 const DEFAULT_CHARSET: usize = 2;
 const COLUMN_NAMES: usize = 4;
@@ -27,7 +30,7 @@ const LABELS_DEFAULT_CHARSET: usize = 10;
 pub(super) struct TableMap {
     /// How the rows store each column.
     pub layouts: Vec<Layout>,
-    /// Without what needs the character sets.
+    /// It lacks the labels and the lengths in characters, which `define` adds once it has the character sets.
     definition: Definition,
     /// A bitmap of the columns that allow null.
     nullable: Vec<u8>,
@@ -39,6 +42,7 @@ pub(super) struct TableMap {
 /// Reads the start of the event's body.
 pub(super) fn name(input: &mut Input<'_>) -> Option<Name> {
     let _id_and_flags = input.take(8)?;
+    // The argument is the width of the name's length prefix, in bytes.
     let database = input.prefixed(1)?;
     // Each name ends with a zero byte.
     let _ = input.byte()?;
@@ -68,16 +72,18 @@ fn collations(fields: &[Input<'_>]) -> impl Iterator<Item = usize> + use<> {
 }
 
 impl TableMap {
-    /// Returns `None` if the event is corrupt, or has a column of an unknown type.
+    /// Parses the event's body. Returns `None` if the event is corrupt, or has a column of an unknown type.
     pub(super) fn parse(body: &[u8], is_mariadb: bool) -> Option<TableMap> {
         let mut input = Input(body);
         let name = name(&mut input)?;
+        // `packed` consumes a length-encoded integer, and `string` consumes the bytes after such a length.
         // There is one type code for each column. `details` has their parameters, such as lengths.
         let codes = input.string().filter(|codes| (1..=MAX_COLUMNS).contains(&codes.len()))?;
         let mut details = Input(input.string()?);
         let nullable = input.take(codes.len().div_ceil(8))?;
 
-        // The optional metadata follows, and is indexed here by its field's type byte.
+        // The optional metadata follows, and is indexed here by its field's type byte. An absent field stays empty, so
+        // each read from it returns `None`.
         let mut fields = [Input::default(); 256];
         while let Some(field) = input.byte() {
             fields[usize::from(field)] = Input(input.string()?);
@@ -105,6 +111,7 @@ impl TableMap {
                     layout.sql = if layout.collation.is_some() { SqlType::Text } else { SqlType::Binary };
                 }
                 SqlType::Enum | SqlType::Set => {
+                    // Each column's entry is the number of its labels, followed by the labels.
                     let labels = &mut fields[if layout.sql == SqlType::Set { SET_LABELS } else { ENUM_LABELS }];
                     for _ in 0..labels.packed().unwrap_or(0) {
                         layout.labels.push(Bytes::copy_from_slice(labels.string()?));
@@ -122,6 +129,7 @@ impl TableMap {
                 _ => {}
             }
 
+            // Only `FULL` has the names. Without them, `columns` stays empty until `complete` fills it.
             if let Some(name) = fields[COLUMN_NAMES].string().map(text) {
                 let sql = layout.sql;
                 let length = layout.length;
@@ -132,7 +140,8 @@ impl TableMap {
         }
 
         let mut key = numbers(fields[SIMPLE_KEY]);
-        // This field has pairs of a column and the length of its prefix.
+        // The event has the primary key in one of two fields. The first lists column indexes, and this one has pairs of
+        // a column and the length of its indexed prefix.
         key.extend(numbers(fields[KEY_WITH_PREFIXES]).into_iter().step_by(2));
         let is_valid = key.iter().all(|index| *index < columns.len());
         let definition = Definition { name, columns, key, ..Definition::default() };
@@ -156,7 +165,8 @@ impl TableMap {
             // A family groups the types that the event cannot distinguish without metadata.
             column.sql().map(family) == Some(family(layout.sql)) && has_sign && has_charset
         };
-        // The hidden columns of indexes come last. MariaDB's are 64-bit hashes.
+        // The server can add hidden columns for indexes, and they come last: any type for an index on an expression,
+        // and in MariaDB a 64-bit hash for a unique key.
         let is_hidden = |layout: &Layout| shape.has_expression || (shape.has_unique && family(layout.sql) == "int8");
         !shape.columns.is_empty()
             && self.layouts.get(shape.columns.len()..).is_some_and(|rest| rest.iter().all(is_hidden))
@@ -218,6 +228,7 @@ impl TableMap {
                 let (charset, width) = catalog.charset(collation).await?;
                 column.labels =
                     layout.labels.iter().map(|label| charset.decode(label).unwrap_or_default().to_string()).collect();
+                // The comma separates the labels of a SET value, and is encoded in the column's character set.
                 layout.comma = charset.comma();
                 column.charset = charset;
                 column.length = layout.length.map(|bytes| bytes / width);
@@ -233,14 +244,16 @@ impl TableMap {
                 column.declared = known.declared.clone();
                 column.default = known.default.clone();
             }
+            // `declared` is the catalog's type in DDL. `logged` is that of this event, for where the former is missing
+            // or may be newer.
             column.logged = source_type::logged(column, layout);
         }
         Ok(definition)
     }
 }
 
-/// Reads the details of a type code, which is MySQL's `enum_field_types`. It does not know signedness and character
-/// sets. Returns `None` for an unknown code.
+/// Reads the details of a type code, which is MySQL's `enum_field_types`. The result has no signedness and no character
+/// set yet. Returns `None` for an unknown code.
 fn layout(code: u8, details: &mut Input<'_>) -> Option<Layout> {
     let mut byte = || details.byte().map(usize::from);
     // The codes 140 and 141 are MariaDB's compressed BLOB and VARCHAR.

@@ -27,15 +27,19 @@ pub(super) struct MySqlTask {
 impl MySqlTask {
     /// Spawns the capture, which reads the database, and its background jobs.
     pub(super) async fn start(server: Arc<Server>, context: TaskContext) -> Result<MySqlTask> {
+        // The capture sends its batches through `sender`, and learns from `confirmed` up to which batch the worker has
+        // stored the offset.
         let (stored, confirmed) = watch::channel(0);
         let (sender, batches) = mpsc::channel(1);
         let mut capture = Capture::new(server, &context, confirmed, sender).await?;
         let mut background = JoinSet::new();
         let TaskContext { connector, host, is_trial, .. } = context;
 
-        // A trial only shows sample records. So it uses no offset, reads no signals and does not stream.
+        // `previous` is the offset that Connect has stored for this connector's source partition. A trial only shows
+        // sample records, so it uses no offset, reads no signals and does not stream.
         let previous = if is_trial { None } else { host.offset(&partition(&connector.config)).await? };
-        // The queue has the tables that wait for an incremental snapshot, and the position in the signal topic.
+        // The offset also holds the queue: the tables that wait for an incremental snapshot, and the position in the
+        // signal topic, through which users request such snapshots.
         capture.queue =
             previous.as_ref().map(|offset| Queue::resume(offset, &connector.config)).transpose()?.unwrap_or_default();
         // There is a position only if signals from Kafka are enabled.
@@ -50,7 +54,9 @@ impl MySqlTask {
         previous.as_ref().map(Offset::read).transpose()?;
         let was_polled = Arc::new(AtomicBool::new(false));
         if capture.settings.streams() && !is_trial {
-            // A weak sender lets the channel close when the capture ends.
+            // This job warns if MySQL purges the binlog at the stored offset while the worker takes no batches. It uses
+            // the sender only to see whether the channel is full. A weak one lets the channel close when the capture
+            // ends.
             let waiting = capture.batches.downgrade();
             background.spawn(retention::watch(capture.server.clone(), host.clone(), waiting, was_polled.clone()));
         }

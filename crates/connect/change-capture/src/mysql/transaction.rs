@@ -163,8 +163,9 @@ impl Transaction {
         Some(())
     }
 
-    /// Notes what an event does to the transaction, and returns whether it ends it.
-    /// It returns `None` if the event is malformed, or if a rollback cannot be tracked.
+    /// Notes what an event does to the transaction, and returns whether it ends it. `self.count` is the event's index.
+    /// It returns `None` if the event is malformed, or if a ROLLBACK TO cannot be tracked: its savepoint is unknown, or
+    /// there are `MAX_SAVEPOINTS` undone ranges already.
     fn follow(&mut self, event: &Event, server: &Server) -> Option<bool> {
         let query = match event.kind {
             Kind::Query => Query::parse(event)?,
@@ -173,6 +174,9 @@ impl Transaction {
                 self.ending = if *event.body.first()? == 0 { Ending::XaPrepare } else { Ending::Commit };
                 return Some(true);
             }
+            // An incident reports that the binlog lacks changes. `Unknown` is an unsupported event that the server has
+            // not flagged as ignorable. Both cause an error only later, when the task emits the transaction. Outside
+            // BEGIN and COMMIT, each is a transaction of its own.
             Kind::Incident | Kind::Unknown => return Some(!self.is_explicit),
             // An XID event is the commit of a transactional engine.
             kind => return Some(kind == Kind::Xid),
@@ -180,9 +184,12 @@ impl Transaction {
 
         // The server writes these statements itself, always in the same form.
         let sql = &query.sql[..];
+        // The first token's text (`.0`) is the name without its quotes. The server compares such names without case and
+        // accents, so `savepoint_name` normalizes them.
         let savepoint = |name| Some(server.savepoint_name(&tokens(&text(name)).next()?.0));
         if sql == b"BEGIN" || sql.starts_with(b"XA START") {
             self.is_explicit = true;
+            // This is the id of the client's session, which change events report in their `source`.
             self.thread = Some(query.thread);
         } else if sql == b"COMMIT" || sql == b"ROLLBACK" {
             self.ending = if sql == b"COMMIT" { Ending::Commit } else { Ending::Rollback };
@@ -202,10 +209,12 @@ impl Transaction {
             let (verb, xid) = rest.split_once(' ')?;
             self.xid = xid.to_lowercase();
             self.ending = match verb {
-                // A commit after XA START in the same group of events has its rows with it.
+                // XA START has made the transaction explicit, so its rows precede this commit. Otherwise they came
+                // earlier, in the transaction that ended with XA PREPARE and has the same `xid`.
                 "COMMIT" if self.is_explicit => Ending::Commit,
                 "COMMIT" => Ending::XaCommit,
                 "ROLLBACK" => Ending::XaRollback,
+                // XA END does not end the transaction: a prepare or a commit follows.
                 _ => return Some(false),
             };
             return Some(true);
@@ -220,8 +229,9 @@ impl Transaction {
         self.ending == Ending::Rollback || range.is_some_and(|range| range.start <= index)
     }
 
-    /// The number of the event up to which the rows have this checksum. See [`Event::add_rows_to`].
-    /// The number is the count in offsets, which leaves out MariaDB's annotations (`RowsQuery`).
+    /// Finds the rows event at which the running checksum of the transaction's rows equals `checksum`. See
+    /// [`Event::add_rows_to`]. Returns the event's number as source offsets count it, without MariaDB's annotations
+    /// (`RowsQuery`).
     pub(super) async fn find(&mut self, checksum: u64, server: &Server) -> Result<Option<u64>> {
         // `replay` takes the kept events, and the caller still needs them.
         let events = self.events.clone();
@@ -294,7 +304,8 @@ impl Replay {
 pub(super) struct Prepared(HashMap<String, Transaction>);
 
 impl Prepared {
-    /// Remembers a transaction at its XA PREPARE, or forgets it at its XA ROLLBACK. `take` finds one that does not fit.
+    /// Remembers a transaction at its XA PREPARE, or forgets it at its XA ROLLBACK. One beyond `MAX_PREPARED` is not
+    /// remembered, and `take` searches the binlog for it.
     pub(super) fn note(&mut self, mut transaction: Transaction, server: &Server) {
         self.0.remove(&transaction.xid);
         if transaction.ending == Ending::XaPrepare && self.0.len() < MAX_PREPARED {
@@ -316,7 +327,8 @@ impl Prepared {
         if let Some(prepared) = self.0.remove(&commit.xid) {
             return Ok(Some(prepared));
         }
-        // The files are searched from the commit's own back to the oldest. The replica id 0 displaces no other reader.
+        // `files` returns the end of each binlog file, and `order` is a position's file number and byte offset. The
+        // files are searched from the commit's own back to the oldest. The replica id 0 displaces no other reader.
         for end in server.files().await?.into_iter().rev().filter(|end| end.order().0 <= commit.begin.order().0) {
             let mut binlog = Binlog::open(server, 0, &Position::new(&end.file, FIRST_POSITION), None).await?;
             let mut found = None;

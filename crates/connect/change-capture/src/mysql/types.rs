@@ -15,7 +15,7 @@ use crate::debezium::envelopes::has_optional_defaults;
 use crate::debezium::time::{DAY_US, Date, SECOND_US, Unit};
 use crate::debezium::values::{self, Binary, decimal, semantic};
 
-/// What a conversion has changed, and the remedy.
+/// What a conversion has changed, and the remedy. The text completes the message "a value has …".
 pub(super) type Loss = Option<&'static str>;
 
 /// How the cells of a column are converted.
@@ -24,7 +24,9 @@ pub(super) struct Codec {
     pub schema: Schema,
     sql: SqlType,
     charset: Charset,
+    /// How dates and times are represented: as a count of some unit, as Connect's logical types, or as ISO 8601 text.
     unit: Unit,
+    /// How bytes are represented (`binary.handling.mode`).
     binary: Binary,
     /// Whether `enable.time.adjuster` moves the years 0 to 99 to the range from 1970 to 2069.
     adjusts_years: bool,
@@ -55,8 +57,8 @@ impl Codec {
             binary,
         };
 
-        // Converters replace a null by its field's default. So a nullable column has one only under Debezium's class
-        // names.
+        // Converters replace a null by its field's default. So a nullable column's field gets a default only if
+        // `connector.class` is one of Debezium's class names.
         let default = column.default.as_ref().filter(|_| !column.is_optional || has_optional_defaults(config));
         let default = default.and_then(|text| {
             // The default's text is UTF-8, so the codec gets the column's character set only afterwards. A loss is not
@@ -82,10 +84,12 @@ impl Codec {
         parse(self.sql, text).and_then(|cell| self.convert(&cell, &mut None)).unwrap_or_default()
     }
 
-    /// Returns `None` if the schema cannot hold the value.
-    /// If the conversion changes the value, `loss` gets the first such change.
+    /// Converts a cell, which is one column's value as the database has it. Returns `None` if the schema cannot hold
+    /// the value. If the conversion changes the value, `loss` gets the first such change.
     pub(super) fn convert(&self, cell: &Cell, loss: &mut Loss) -> Option<Value> {
         let mut note = |is_lost: bool, what| *loss = loss.or(is_lost.then_some(what));
+        // `us` is in microseconds: a whole TIME, or the time of day of a date. `Unit::Connect` selects Connect's
+        // logical types, which have only milliseconds.
         if let (Cell::Time(us) | Cell::DateTime(_, us), SqlType::Time(_) | SqlType::DateTime(_)) = (cell, self.sql) {
             note(self.unit == Unit::Connect && us % 1000 != 0, "lost its microseconds; remove `time.precision.mode`");
         }
@@ -95,6 +99,7 @@ impl Codec {
                 note(!matches!(number, 0 | 1), "become a boolean, but is not 0 or 1; set the converter's `selector`");
                 Value::Boolean(*number > 0)
             }
+            // A BIT(n) becomes the little-endian bytes that hold its n bits.
             (Cell::Integer(number), SqlType::Bit(bits), _) => {
                 Bytes::copy_from_slice(number.to_le_bytes().get(..bits.div_ceil(8))?).into()
             }
@@ -123,7 +128,8 @@ impl Codec {
                     Value::Float64(text.parse().ok()?)
                 }
             },
-            // A TIME can be negative or longer than a day, but these two units hold only a time of day.
+            // A TIME can be negative or longer than a day, but Connect's Time and ISO 8601 text hold only a time of
+            // day.
             (Cell::Time(us), ..) if matches!(self.unit, Unit::Connect | Unit::Iso) && !(0..DAY_US).contains(us) => {
                 return None;
             }
@@ -140,8 +146,10 @@ impl Codec {
                 let date = Date { year: date.year + century, ..*date };
                 match sql {
                     SqlType::Date => self.unit.date(&date)?,
+                    // The last argument is the digits after the point, which only ISO 8601 text uses.
                     SqlType::DateTime(_) => self.unit.timestamp(&date, *us, 0)?,
-                    // The start of 1970 stands for a zero or for the current time.
+                    // A TIMESTAMP is always ISO 8601 text. The start of 1970 is the placeholder for a zero date, and
+                    // for a default of the current time.
                     SqlType::Timestamp(_) if (date.year, date.month, date.day, *us) == (1970, 1, 1, 0) => {
                         // With 0 digits, the text has only as many digits after the point as it needs.
                         Unit::Iso.timestamp(&date, 0, 0)?
@@ -167,7 +175,7 @@ impl Codec {
             SqlType::Inet if bytes.len() == 4 => IpAddr::from(*bytes.first_chunk::<4>()?).to_string().into(),
             SqlType::Inet => IpAddr::from(*bytes.first_chunk::<16>()?).to_string().into(),
             SqlType::Point | SqlType::Geometry => {
-                // An SRID precedes little-endian WKB.
+                // A 4-byte SRID precedes little-endian WKB. `le(n)` reads a little-endian integer of n bytes.
                 let srid = Value::from(Some(Input(bytes).le(4)? as i32).filter(|srid| *srid != 0));
                 let coordinate = |at| Some(Value::Float64(f64::from_bits(Input(bytes.get(at..)?).le(8)?)));
                 // The SRID takes 4 bytes, and WKB's byte order and type take 5, so a point's coordinates are at 9 and
@@ -226,8 +234,7 @@ fn schema(column: &Column, unit: Unit, config: &Config) -> Schema {
     }
 }
 
-/// The cell of a constant. Text stays UTF-8.
-/// Returns `None` if `text` is no value of this type.
+/// The cell of a constant, or `None` if `text` is no value of this type. Text stays UTF-8.
 pub(super) fn parse(sql: SqlType, text: &str) -> Option<Cell> {
     let (whole, fraction) = text.trim_start_matches('-').split_once('.').unwrap_or((text.trim_start_matches('-'), ""));
     let mut parts = whole.split(['-', ' ', ':']).map(|part| part.parse::<u16>().ok().map(i64::from));

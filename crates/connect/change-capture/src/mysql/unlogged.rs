@@ -24,7 +24,8 @@ const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const PAUSE_FACTOR: u32 = 100;
 /// A check leaves newer tables to the next one, because more can follow within the same second.
 const SETTLING_SECONDS: i64 = 2;
-/// A statement on a further table causes a read.
+/// The limit on the entries of `Known::logged`. Beyond it, a statement is not noted, so a table that it creates looks
+/// unlogged and is read again.
 const MAX_LOGGED_TABLES: usize = 2048;
 const MESSAGE: &str = "the table was created or rebuilt without a statement in the binlog, as by the restore of a dump";
 
@@ -34,7 +35,8 @@ struct Known {
     server_id: String,
     /// The creation times up to this one need no further check.
     checked: i64,
-    /// By stored name, the end of the last statement on each table since the last check.
+    /// For each table, the time at which the last statement on it since the last check has ended. The key is the stored
+    /// name, which is the form that the server compares under `lower_case_table_names`.
     logged: BTreeMap<String, i64>,
 }
 
@@ -91,7 +93,6 @@ impl Unlogged {
 /// With `auto.repair`, the report causes a new read of the table.
 pub(super) async fn examine(capture: &mut Capture, name: &Name, created: i64) -> Result<()> {
     let Some(unlogged) = &mut capture.unlogged else { return Ok(()) };
-    // The stored name is the one that the server compares, by `lower_case_table_names`.
     let stored = capture.server.stored_name(name.clone());
     let Known { checked, logged, .. } = &unlogged.known;
     if created <= *checked || logged.get(&stored.to_string()).is_some_and(|time| created <= *time) {
@@ -102,7 +103,8 @@ pub(super) async fn examine(capture: &mut Capture, name: &Name, created: i64) ->
     capture.report(name, Cause::new(Effect::Differs, name, "DDL", MESSAGE)).await
 }
 
-/// Starts or ends a check of all tables, if it is time for that. The stream is at `position`.
+/// Starts or ends a check of all tables, if it is time for that. The stream is at `position`. Without `auto.repair`,
+/// `capture.unlogged` is `None` and nothing is checked.
 pub(super) async fn poll(capture: &mut Capture, position: &Position) -> Result<()> {
     let Capture { unlogged: Some(unlogged), catalog, server, settings, .. } = capture else { return Ok(()) };
     let start = Instant::now();
@@ -125,13 +127,14 @@ pub(super) async fn poll(capture: &mut Capture, position: &Position) -> Result<(
         unlogged.pending = Some(Check { time, created, end: server.end(&mut catalog.wire).await? });
     }
 
-    // A statement that explains a creation time is in the binlog before the check's `end`, so the check waits for the
-    // stream.
+    // A statement that explains a creation time is in the binlog before the check's `end`. So the check waits until the
+    // stream has got there, and has passed each such statement to `note`.
     let Some(check) = unlogged.pending.take_if(|check| position.order() >= check.end.order()) else { return Ok(()) };
     for (name, created) in &check.created {
         examine(capture, name, *created).await?;
     }
     if let Some(Unlogged { known, .. }) = &mut capture.unlogged {
+        // `checked` advances only to the newest creation time that was seen, so the next query covers the rest again.
         known.checked = check.created.iter().map(|(_, created)| *created).fold(known.checked, i64::max);
         // An earlier statement cannot explain the creation times that later checks find.
         known.logged.retain(|_, time| *time > check.time);

@@ -1,4 +1,5 @@
-//! Opens a transaction that sees everything before a binlog position.
+//! Opens a *view*: a transaction that sees everything before a binlog position. The snapshot reads the existing rows
+//! in it, and the stream then reads the binlog from that position.
 //!
 //! A commit reaches the binlog before it becomes visible. A lock closes that gap. Without one, the position is at or
 //! before the view, so the stream can repeat changes that the snapshot already has, but it misses none.
@@ -46,18 +47,23 @@ pub(super) enum Locking {
 }
 
 impl View {
-    /// Opens the transaction, and finds the offset at which the stream continues after it.
+    /// Opens the transaction, and finds the offset at which the stream continues after it. An offset is a binlog
+    /// position with its GTIDs, if the server has any.
     pub(super) async fn open(server: &Server, catalog: &mut Catalog, locking: Locking) -> Result<View> {
         let settings = &server.settings;
         let mut wire = server.connect().await?;
         let may_lock = locking != Locking::Never;
+        // `none` takes no lock, `extended` keeps one for the whole snapshot, and the `minimal` modes release it once
+        // the view has begun.
         let mode = if may_lock { settings.config.text("snapshot.locking.mode") } else { "none" };
-        // MariaDB reports the position of a view, which is exact except for XA commits.
+        // MariaDB reports the position of a view, which is exact except for XA commits. So it needs a lock only if it
+        // has run `XA PREPARE`. The row has the counter's name and its value.
         let uses_xa = wire.row::<2>("SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'").await?[1] != "0";
         let wants_lock = mode == "extended" || (mode != "none" && (!server.is_mariadb || uses_xa));
 
         // The tables are listed before and after the view begins. If both lists are equal, they are the view's tables.
         let before = catalog.tables().await?;
+        // `None` selects all partitioned tables.
         let built = build_times(server, &mut wire, None).await?;
         // Without a lock, a safe position needs GTIDs, or the means to wait for the commits in progress.
         let avoids_lock = wants_lock
@@ -71,9 +77,11 @@ impl View {
             settings.warn("snapshot", "no lock", message);
         }
 
+        // `streams` is false for `snapshot.mode=initial_only`, where no stream follows the snapshot.
         let mut may_be_ahead = may_lock && settings.streams() && lock.is_none() && (!server.is_mariadb || uses_xa);
         let mut offset = Offset::default();
-        // MySQL does not report a view's position, so the offset is read before the view begins.
+        // MySQL does not report a view's position, so the offset is read before the view begins. It has the end of the
+        // binlog, and the GTIDs of the transactions that are visible now.
         if !server.is_mariadb {
             let end = server.end(&mut wire).await?;
             offset = server.offset_at(&mut wire, end).await?;
@@ -104,10 +112,12 @@ impl View {
             offset = server.offset_at(&mut wire, position).await?;
         }
         if settings.streams() {
+            // The id distinguishes binlog files with the same name.
             offset.position.file_id = server.identify(&offset.position.file).await?;
         }
 
         let tables = catalog.tables().await?;
+        // Only a trial has `may_lock` false. It just shows sample records, so it accepts a list that has changed.
         if may_lock && tables != before {
             return Err(Error::failed("a table was created or dropped while the snapshot started"));
         }
@@ -164,7 +174,7 @@ pub(super) async fn commits_have_ended(server: &Server, wire: &mut Wire) -> Resu
     })
 }
 
-/// Whether each row of a query is missing from one of its next results.
+/// Whether each row of a query disappears from its result, while the query is repeated after the pauses of `WAITS_MS`.
 async fn rows_vanish(wire: &mut Wire, sql: &str) -> Result<bool> {
     let mut left = wire.rows::<2>(sql).await?;
     for wait in WAITS_MS {

@@ -63,12 +63,13 @@ impl Wire {
         self.frame_left > 0 || self.has_next_frame
     }
 
-    /// The next part of the current packet, or the first part of the next.
-    /// The server's error packet becomes an error.
+    /// The next part of the current packet, or the first part of the next. A packet consists of one or more frames, and
+    /// a part has up to `READ_BYTES` of one frame. The server's error packet becomes an error.
     pub(super) async fn piece(&mut self) -> Result<Bytes> {
         let is_first = !self.is_in_packet();
         if self.frame_left == 0 {
-            // A frame starts with 3 bytes of length and its sequence number.
+            // A frame starts with 3 bytes of length and its sequence number. Both directions share one count, so a
+            // frame that is sent in response has the next number.
             self.fill(4).await?;
             self.frame_left = self.buffer.get_uint_le(3) as usize;
             self.sequence = self.buffer.get_u8().wrapping_add(1);
@@ -79,8 +80,8 @@ impl Wire {
         self.frame_left -= count;
         let piece = self.buffer.split_to(count).freeze();
         match &piece[..] {
-            // An error packet has 0xff, the error number, an optional `#` with the SQLSTATE, and the message. `code`
-            // parses the number from this text.
+            // An error packet has 0xff, the error number, an optional `#` with the SQLSTATE, and the message. The
+            // function `code` recovers the number from the text that is formatted here.
             [0xff, low, high, b'#', _, _, _, _, _, message @ ..] | [0xff, low, high, message @ ..] if is_first => {
                 Err(Error::failed(format!("{} (error {})", text(message), u16::from_le_bytes([*low, *high]))))
             }
@@ -116,6 +117,7 @@ impl Wire {
         Ok(Some(self.packet().await?).filter(|packet| packet.first() != Some(&0xfe) || packet.len() >= 9))
     }
 
+    /// Sends a packet as a single frame with the current sequence number. A longer body is rejected.
     pub(super) async fn send(&mut self, body: &[u8]) -> Result<()> {
         if body.len() >= MAX_FRAME_BYTES {
             return Err(Error::fatal("a statement is longer than 16 MB"));

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::{Catalog, get};
 
-/// A frozen row can have a negative age.
+/// The columns of the tables `$1`, in the order of `Attribute`'s fields after the table's oid. `$2` is the id of the
+/// streamed transaction. A frozen row can have a negative age, and counts as older.
 const ATTRIBUTES: &str = "
     SELECT attrelid, attnum, CASE WHEN NOT attisdropped THEN attname::text END, attgenerated <> '',
         coalesce(age(xmin) < 0 OR age(xmin) > age($2::text::xid), true)
@@ -30,8 +31,8 @@ pub(super) struct Attribute {
     is_older: bool,
 }
 
-/// By table. Without a streamed transaction, all changes count as older ones.
-/// `xid` is the id of the streamed transaction.
+/// Reads the attributes of these tables, by table. `xid` is the id of the streamed transaction. Without one, all
+/// changes count as older ones.
 pub(super) async fn read(catalog: &Catalog, tables: &[u32], xid: Option<u32>) -> Result<HashMap<u32, Vec<Attribute>>> {
     let mut found: HashMap<u32, Vec<Attribute>> = HashMap::new();
     for row in catalog.query(ATTRIBUTES, &[&tables, &xid.map(|xid| xid.to_string())]).await? {
@@ -121,7 +122,8 @@ fn possible(
 ) -> Option<Numbers> {
     let may_be = |attribute: &Attribute, name: &str| {
         let known = previous.names.get(&attribute.number);
-        // A publication mostly leaves a generated column out.
+        // A fixed attribute can have only its present name or that of the last message. A generated column that the
+        // last message lacked is fixed too, because a publication mostly leaves it out.
         let is_fixed =
             is_settled(attribute) || attribute.is_gone(previous) || attribute.is_generated && known.is_none();
         attribute.name.as_deref() == Some(name) || known.is_some_and(|known| known == name) || !is_fixed
@@ -147,18 +149,21 @@ fn possible(
     Some(numbers)
 }
 
-/// For each column, its numbers in all assignments that keep the order. `may_lack` also receives whether the attribute
-/// The result is `None` if there is no assignment. `may_be` says whether an attribute can be the column with a name.
-/// follows the last column.
+/// For each column, its numbers in all assignments, or `None` if there is no assignment. An assignment gives each
+/// column an attribute of its own, in the same order, and skips the remaining attributes.
+///
+/// `may_be` says whether an attribute can be the column with a name. `may_lack` says whether the message can lack an
+/// attribute, and also receives whether that attribute follows the last column.
 fn assign(
     columns: &[&str],
     attributes: &[Attribute],
     may_be: impl Fn(&Attribute, &str) -> bool,
     may_lack: impl Fn(&Attribute, bool) -> bool,
 ) -> Option<Vec<Vec<i16>>> {
-    // A state is the number of assigned columns, and that of skipped attributes. Each step takes the next attribute.
     // Each assignment skips exactly this many attributes.
     let absent = attributes.len().checked_sub(columns.len())?;
+    // A state is the number of assigned columns and that of skipped attributes, so their sum is the index of the next
+    // attribute. A step either uses that attribute for the next column, or skips it.
     let uses = |column: usize, skipped: usize| {
         column < columns.len() && may_be(&attributes[column + skipped], columns[column])
     };

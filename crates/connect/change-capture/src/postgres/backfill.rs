@@ -54,6 +54,7 @@ impl Backfill {
     pub(super) async fn signal(&mut self, capture: &mut Capture, signal: Result<Signal>) -> Result<()> {
         let catalog = capture.catalog.clone();
         let settings = capture.settings.clone();
+        // This lists the captured tables. `obey` awaits it only if the signal needs them.
         let captured = async { Ok(publication::streamed(&catalog, &settings).await?.iter().map(Listed::id).collect()) };
         // `obey` returns true if the signal makes the open chunk obsolete.
         if capture.queue_mut().obey(signal, captured, &settings.config).await? {
@@ -98,6 +99,7 @@ impl Backfill {
                 }
                 Err(error) => self.abort(capture, &error.message),
             }
+            // This detail of the task's status says why the next chunk cannot be read. Null removes the reason.
             capture.host.set_detail(DELAY_DETAIL, delay_reason.into());
         }
         Ok(self.is_due(offset))
@@ -106,6 +108,7 @@ impl Backfill {
     /// Whether a job may read. One that replaces rows begins only when the stream has caught up with its request,
     /// because a row that an older change writes may have vanished since without an event.
     async fn may_begin(&mut self, capture: &Capture, job: &Job, offset: &Offset) -> Result<bool> {
+        // `read` is set once a job that replaces rows has begun.
         if !job.replaces || capture.queue().read.is_some() {
             return Ok(true);
         }
@@ -121,6 +124,7 @@ impl Backfill {
     #[inline]
     pub(super) fn has_read(&self, table: u32) -> bool {
         let reader = self.reader.as_ref().filter(|reader| reader.table.definition.oid == table);
+        // The reader's `cursor` is the MVCC snapshot of its open cursor.
         reader.and_then(|reader| reader.cursor.as_ref()).is_some_and(|visibility| visibility.sees(self.xid))
     }
 
@@ -146,6 +150,7 @@ impl Backfill {
     }
 
     /// Whether the stream has passed every change that the open chunk contains.
+    /// The stream has processed every transaction whose commit starts before `offset.resume`.
     fn is_due(&self, offset: &Offset) -> bool {
         self.chunk.as_ref().is_some_and(|chunk| chunk.end <= offset.resume)
     }
@@ -195,7 +200,8 @@ impl Backfill {
         capture.flush(offset).await
     }
 
-    /// Emits the rows that must precede a change, and notes a row that it moves.
+    /// Runs before a streamed change is emitted. If the open chunk did not see the change, its row for that key is
+    /// emitted first, because it would otherwise replace the newer one. This also notes a row whose key has changed.
     pub(super) async fn before_change(
         &mut self,
         capture: &mut Capture,
@@ -205,8 +211,8 @@ impl Backfill {
     ) -> Result<()> {
         let queue = capture.queue();
         let columns = &table.definition.columns;
-        // Without a known order for this table, the change cannot be matched to a row, so all rows of its chunk go
-        // first.
+        // `progress.columns` names the key by which the current job's table is read. Without such a key for this table,
+        // the change cannot be matched to a row, so all rows of its chunk go first.
         if queue.progress.columns.is_empty() || queue.current().is_none_or(|job| *job.table != *table.id) {
             return self.release(capture, offset, change.table, None).await;
         }
@@ -216,7 +222,8 @@ impl Backfill {
         let old = change.old.as_deref();
         let new = change.new.as_deref();
         let key = |cells: Option<&[Cell]>| row_key(positions.as_ref()?, cells?);
-        // An update without an old row has kept its replica identity.
+        // An old row has only the columns of the replica identity, so the old key is known only if all its columns are
+        // among them. An update without an old row has kept those columns, so the new row has its old key.
         let has_old_key = positions.iter().flatten().all(|index| columns[*index].is_identity);
         let old_key = key(old.or(new)).filter(|_| has_old_key);
         let new_key = key(new.or(old));
@@ -224,9 +231,10 @@ impl Backfill {
         let keys: Option<Vec<RowKey>> = [old_key.clone(), new_key.clone()].into_iter().collect();
 
         self.release(capture, offset, change.table, keys.as_deref()).await?;
-        // A key update can move an unread row into the range that has been read. If the event lacks a TOAST value, the
-        // row must be read again under its new key. `note_move` returns false if too many such keys wait, and the table
-        // then starts again. The open chunk has already read the first `covered` of them.
+        // A key update can move an unread row into the range that has been read. If the event lacks a TOAST value
+        // (`Cell::Unchanged`), no record would ever have that value, so the row must be read again under its new key.
+        // `note_move` queues that key in `moved`, of which the open chunk has read the first `covered`. If too many
+        // keys wait, or the new key is unknown, the table's snapshot starts again.
         let covered = self.chunk.as_ref().map_or(0, |chunk| chunk.progress.moved.len());
         if old_key != new_key
             && new.is_some_and(|cells| cells.contains(&Cell::Unchanged))
@@ -276,6 +284,7 @@ impl Backfill {
             capture.batch_bytes += bytes;
             // In a read that replaces rows, each row is counted and gets a header with the read's id.
             source.part = capture.queue_mut().count_row();
+            // `r` is Debezium's operation for a row that a snapshot has read.
             if let Err(error) = capture.events.row("r", &reader.table, &cells, &source) {
                 self.abort(capture, &error.message);
                 break;

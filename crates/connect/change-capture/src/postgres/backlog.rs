@@ -17,14 +17,15 @@ use super::wire::literal;
 /// The rows that the snapshot has yet to read.
 #[derive(Default)]
 pub(super) struct Unread {
+    /// The OIDs of the tables that have unread rows.
     pub tables: HashSet<u32>,
-    /// The one of `tables` that is read up to a key.
+    /// The one of `tables` that is partly read. The cursor has its OID and the key of the last row that was read.
     pub split: Option<(Cursor, UniqueKey)>,
 }
 
 impl Unread {
-    /// Whether the snapshot will read a row with the key of `cells`.
-    /// `oid` identifies `table`.
+    /// Whether the snapshot has yet to read the row of `table` with the column values `cells`. If so, the caller drops
+    /// its insert or update. `oid` identifies `table`, and `catalog` runs queries in the database.
     pub(super) async fn contains(&self, oid: u32, table: &Table, cells: &[Cell], catalog: &Catalog) -> Result<bool> {
         // Any table other than the partly read one is either read completely or not at all.
         let Some((cursor, key)) = self.split.as_ref().filter(|(cursor, _)| cursor.table == oid) else {
@@ -32,8 +33,10 @@ impl Unread {
         };
         let columns = &table.definition.columns;
         let value = |name: &String| cells.get(columns.iter().position(|column| column.name == *name)?)?.text();
-        // Without the key, a duplicate is better than a loss.
+        // A key column has no text if it is absent, null, or a large value that the WAL omits because it is unchanged.
+        // The change is then kept, because a duplicate is better than a loss.
         let Some(values) = key.columns.iter().map(value).collect::<Option<Vec<&str>>>() else { return Ok(false) };
+        // The snapshot reads a table in the order of its key, so the unread rows are those after the last one.
         let last: Vec<&str> = cursor.values.iter().map(String::as_str).collect();
         if let (Some(values), Some(last)) = (integers(key, &values), integers(key, &last)) {
             return Ok(values > last);

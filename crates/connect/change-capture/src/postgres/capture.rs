@@ -41,8 +41,9 @@ pub(super) enum Start {
     SnapshotOnly(Progress),
     /// Nothing is left to do.
     Finished,
-    /// These two have the changes that the start skips.
+    /// A new slot is created. The gap, if any, describes the changes that this start skips.
     NewSlot(Option<Gap>),
+    /// The existing slot continues at this offset. The gap is as in `NewSlot`.
     Continue(Offset, Option<Gap>),
 }
 
@@ -65,12 +66,12 @@ pub(super) struct Capture {
     pub previous: Option<SourceOffset>,
     /// The keys of each offset that rarely change.
     pub details: SourceOffset,
-    /// See [`incarnation::COMMIT_KEY`].
+    /// Where the commit record of the last streamed transaction starts. It serves to detect a restore of the database.
     pub last_commit: Option<Lsn>,
     pub columns: KnownColumns,
     /// With `auto.repair`, the end of the WAL when the task resumed. An earlier run may have written the changes before it.
     pub repeats_until: Option<Lsn>,
-    /// The patterns of the lists that select nothing so far.
+    /// The patterns of the include and exclude lists that select nothing so far.
     unmatched: Unmatched,
     queue: Queue,
     /// The queue as the offset stores it.
@@ -136,8 +137,9 @@ impl Capture {
         }
     }
 
-    /// A slot decodes with the catalog of its time. So it never passes a change from while the publication was missing,
-    /// and the server keeps reporting that publication as missing after a restart has created it again.
+    /// Adds the cause and the remedy to the server's error about a missing publication. A slot decodes each change with
+    /// the catalog from the time of that change. So it cannot pass a change that was made while the publication was
+    /// missing, even after a restart has created the publication again.
     fn explain_missing_publication(&self, mut error: Error) -> Error {
         // SQLSTATE 42704 is an undefined object.
         if error.message.contains("publication \"") && error.message.contains("(SQLSTATE 42704)") {
@@ -150,29 +152,37 @@ impl Capture {
         error
     }
 
-    /// Reports patterns that select nothing, and tables that the lists have gained since their snapshot.
+    /// Reports the patterns of the include and exclude lists that select nothing, and the tables that the lists have
+    /// gained since their snapshot. The copies of such a table, which sinks build from the events, lack its old rows.
     async fn check_lists(&mut self, start: &Start) -> Result<()> {
         let settings = &self.settings;
         let config = &self.settings.config;
+        // These are all tables that the lists select. `self.tables()` has fewer: of a partitioned table and its
+        // partitions, it has only the side that the stream reports.
         let captured = publication::captured(&self.catalog.tables().await?, settings)?;
         let columns = self.catalog.column_names(&captured).await?;
+        // `Names` has the texts that the patterns are matched against: those of the schema, the table and its columns.
         let names =
             |table: &Listed| Names::new(&table.schema, &table.name, columns.get(&table.oid).into_iter().flatten());
         let all = Vec::from_iter(captured.iter().map(names));
+        // `"schema"` selects the keys `schema.include.list` and `schema.exclude.list` for the level above the tables.
         self.unmatched = Unmatched::find(config, "schema", &all)?;
-        // This remembers the excluded and masked columns, so that other columns with the same names get a warning.
+        // This remembers the excluded and masked columns. A column with the same name that is not hidden then gets a
+        // warning.
         coverage::note_hidden(&settings.selection, &all)?;
 
         // Each offset stores the lists and the settings that format values, so that the next start can compare them.
         self.details.insert(coverage::OFFSET_KEY.to_owned(), coverage::lists(config, "schema").into());
         self.details.extend(formats::encode(config)?.map(|text| (formats::OFFSET_KEY.to_owned(), text.into())));
+        // With `auto.repair`, the tables whose values the new settings format differently are reported.
         if let Some(previous) = self.previous.as_ref().filter(|_| self.repairs.is_automatic()) {
             let streamed = Vec::from_iter(self.tables().await?.iter().map(names));
             formats::report_changed(previous, config, streamed.iter(), &mut self.repairs, &mut self.queue)?;
             self.has_queue_changed = true;
         }
 
-        // A start with a new slot has no earlier snapshot that could lack a table.
+        // `progress` is that of an unfinished snapshot, if there is one. A start with a new slot has no earlier
+        // snapshot that could lack a table.
         let progress = match start {
             Start::Continue(offset, _) => offset.snapshot.as_ref(),
             Start::SnapshotOnly(progress) => Some(progress),
@@ -184,11 +194,15 @@ impl Capture {
         let Some(previous) = self.previous.as_ref().filter(|_| keeps_snapshot) else { return Ok(()) };
 
         let mut tables = self.tables().await?;
-        // An unfinished snapshot reads the other tables.
+        // An unfinished snapshot will still read the tables that it has not completed, so they lack nothing.
         tables.retain(|table| progress.is_none_or(|progress| progress.done.contains(&table.oid)));
         let all = Vec::from_iter(tables.iter().map(names));
+        // `added` compares the lists with those in the previous offset. It returns the positions of the tables that
+        // they have gained, wholly or in a column.
         for index in coverage::added(previous, config, "schema", all.iter())? {
             let table = &tables[index];
+            // `snapshots` applies `snapshot.include.collection.list`. An empty table has no rows that its copies could
+            // lack.
             if settings.selection.snapshots(&table.id())? && self.catalog.may_have_rows(table).await {
                 coverage::report_added(config, &mut self.repairs, &mut self.queue, &table.id());
                 self.has_queue_changed = true;
@@ -217,7 +231,8 @@ impl Capture {
         Ok(())
     }
 
-    /// Takes a snapshot without a slot. No stream follows, so the offset after it is not needed.
+    /// Takes a snapshot without a slot, so there is no exported snapshot to use. No stream follows, so the offset after
+    /// it is not needed.
     async fn snapshot_only(&mut self, progress: Progress) -> Result<()> {
         Snapshot::open(self, None, progress).await?.run(self).await.map(drop)
     }
@@ -226,7 +241,7 @@ impl Capture {
     async fn start_new(&mut self, gap: Option<Gap>) -> Result<()> {
         // The slot decodes with the catalog of its time, so the publication must be older than the slot.
         self.publish().await?;
-        // There is no earlier offset whose fingerprints or column ids still apply.
+        // Both `None`s mean that there is no earlier offset whose fingerprints or column ids still apply.
         self.start_watching(None).await?;
         self.report_loss().await?;
         let reads_again = self.report_gap(gap).await?;
@@ -271,6 +286,7 @@ impl Capture {
         let exported = slot::export_now(&self.settings, &self.events.run_id).await?;
         let snapshot = Snapshot::open(self, Some(exported), offset.snapshot.clone().unwrap_or_default()).await?;
         let mut backlog = Backlog { end: snapshot.lsn, unread: Unread::default() };
+        // The backlog can drop the inserts and updates of the rows that the resumed snapshot has yet to read.
         if let Some(progress) = &mut offset.snapshot {
             progress.clone_from(&snapshot.progress);
             backlog.unread = snapshot.unread(self).await?;

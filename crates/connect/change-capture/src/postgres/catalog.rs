@@ -104,8 +104,10 @@ impl Listed {
 pub(super) struct Column {
     pub name: String,
     pub sql: SqlType,
+    /// The type modifier, such as a length or a precision. It is negative if there is none.
     pub modifier: i32,
     pub is_optional: bool,
+    /// The default as an SQL expression.
     pub default: Option<String>,
     /// Whether the old row of an update or delete contains it.
     pub is_identity: bool,
@@ -150,7 +152,7 @@ pub(super) struct Definition {
     pub columns: Vec<Column>,
     /// The positions of the key's columns.
     pub key: Vec<usize>,
-    /// Why two rows can have the same key.
+    /// Why two rows can have the same key, as a phrase for a message. A deferrable key is unique only at the commit.
     pub key_flaw: Option<&'static str>,
     /// Whether the replica identity has a column of `unpublished`.
     pub has_partial_key: bool,
@@ -191,6 +193,7 @@ impl Catalog {
 
     pub(super) async fn new(client: Client) -> Result<Catalog> {
         let mut catalog = Catalog { client: Arc::new(client), version: 0, builtin: HashMap::new() };
+        // `SESSION` fixes the text format of values, and lifts the server's timeouts.
         catalog.execute(&format!("{SESSION}; SET jit = off")).await?;
         catalog.version = catalog.value("SELECT current_setting('server_version_num')::int").await?;
         Ok(catalog)
@@ -236,7 +239,7 @@ impl Catalog {
         self.query(TABLES, &[]).await?.iter().map(listed).collect()
     }
 
-    /// By the OIDs of the tables.
+    /// The column names of these tables, by table OID.
     pub(super) async fn column_names(&self, tables: &[Listed]) -> Result<HashMap<u32, Vec<String>>> {
         let sql = "SELECT attrelid, array_agg(attname::text) FROM pg_attribute
             WHERE attrelid = ANY ($1) AND attnum > 0 AND NOT attisdropped GROUP BY attrelid";
@@ -246,7 +249,8 @@ impl Catalog {
 
     /// False only for a table that is known to be empty.
     pub(super) async fn may_have_rows(&self, table: &Listed) -> bool {
-        // A migration can hold the table's lock for long. Without row security, a policy that hides rows is an error.
+        // A migration can hold the table's lock for long. With `row_security = off`, the query fails if a policy would
+        // hide rows.
         let sql = format!(
             "SET LOCAL lock_timeout = '200ms'; SET LOCAL row_security = off; SELECT 1 FROM {} LIMIT 1",
             table.sql()
@@ -255,7 +259,8 @@ impl Catalog {
         messages.iter().any(|message| matches!(message, SimpleQueryMessage::Row(_)))
     }
 
-    /// The primary key comes first, then the replica identity.
+    /// The table's unique indexes on plain columns, without partial ones. The primary key comes first, then the replica
+    /// identity.
     pub(super) async fn unique_keys(&self, table: u32) -> Result<Vec<UniqueKey>> {
         self.query(UNIQUE_KEYS, &[&table]).await?.iter().map(unique_key).collect()
     }
@@ -309,15 +314,17 @@ impl Catalog {
         self.complete(relation, &rows).await
     }
 
-    /// Combines the columns of `relation` with the table's `rows` of the query `COLUMNS`. These are empty if it was
-    /// dropped.
+    /// Combines the columns of `relation` with the table's `rows` of the query `COLUMNS`. `relation` describes the
+    /// table as the replication stream had it at the time of a change. `rows` describe it as it is now, and are empty
+    /// if it was dropped.
     async fn complete(&mut self, relation: &Relation, rows: &[Row]) -> Result<Definition> {
         // By name: whether the column is required, and its default.
         let known = |row: &Row| Ok((get(row, 0)?, (get(row, 3)?, get(row, 4)?)));
         let mut known: HashMap<String, (bool, Option<String>)> = rows.iter().map(known).collect::<Result<_>>()?;
         let mut columns = Vec::with_capacity(relation.columns.len());
         for column in &relation.columns {
-            // The columns of a key are required, also if the table has been dropped since.
+            // A column that the catalog no longer has is required only if it was in a key. `is_identity` marks the
+            // columns of the replica identity, which is a key unless it is full (`f`) and so has all columns.
             let in_key = column.is_identity && relation.identity != b'f';
             let (is_required, default) = known.remove(&column.name).unwrap_or((in_key, None));
             let (sql, domain_modifier) = self.resolve(column.type_oid).await?;
@@ -348,13 +355,16 @@ impl Catalog {
             kind => kind == b'i' && key.is_replica_identity,
         });
 
+        // The connector's column exclusions and masks for an ancestor also apply to this table.
         let ancestors: Vec<String> = if rows.is_empty() {
-            // The table has been dropped since. A partition's name usually starts with that of its root.
+            // The table has been dropped since. A partition's name usually starts with that of its root, so each prefix
+            // before an underscore counts as an ancestor.
             let roots = relation.name.match_indices('_').map(|(end, _)| &relation.name[..end]);
             roots.map(|root| format!("{}.{root}", relation.schema)).collect()
         } else {
             self.query(ANCESTORS, &[&relation.oid]).await?.iter().map(|row| get(row, 0)).collect::<Result<_>>()?
         };
+        // The records' key comes from the first of `keys`, which is the primary key if there is one.
         Ok(Definition {
             ancestors,
             oid: relation.oid,

@@ -33,6 +33,7 @@ const FIRST_FETCH_ROWS: usize = 8;
 pub(super) type Row = (Vec<Cell>, usize);
 
 pub(super) struct Chunk {
+    /// The chunk's rows, in the order of the read and indexed by key. It is full at a fixed memory limit.
     pub window: Window<Row>,
     pub visibility: Visibility,
     /// At this position, the stream has passed every change that the chunk contains.
@@ -63,9 +64,10 @@ pub(super) struct Reader {
 
 /// The key in whose order a job reads its table. An error of the kind `Data` says why there is none.
 pub(super) async fn order(catalog: &Catalog, table: &Listed, job: &Job) -> Result<UniqueKey> {
-    // The stream shows the old values of the replica identity only.
+    // A key is total if it has no nulls.
     let keys = catalog.unique_keys(table.oid).await?.into_iter().filter(|key| key.is_total);
-    // So that key is preferred. A key is total if it has no nulls. The signal's surrogate key counts only without one.
+    // The replica identity is preferred, because the stream shows only its old values. The signal's surrogate key
+    // counts only if the table has no total key.
     let key = match (keys.min_by_key(|key| !key.is_replica_identity), &job.surrogate_key) {
         (None, Some(column)) => catalog.column_as_key(table.oid, column.trim_matches('"')).await?,
         (key, _) => key,
@@ -78,8 +80,8 @@ pub(super) async fn flushed_end(catalog: &Catalog) -> Result<Lsn> {
     catalog.value::<String>(&format!("SELECT ({WAL_END})::text")).await?.parse()
 }
 
-/// Fails if a read that replaces rows would lack some, or if it is too large for `auto.repair`.
-/// Copies remove the rows that such a read lacks.
+/// Fails if a read that replaces rows would lack some, or if it is too large for `auto.repair`. After such a read
+/// (`Job::replaces`), the copies, which are the tables that sinks build from the events, remove the rows that it lacks.
 async fn check_replacement(wire: &mut Wire, capture: &Capture, table: &Listed, job: &Job) -> Result<()> {
     let sql = format!(
         "SELECT row_security_active({oid}::oid), sum(pg_table_size(part))::int8
@@ -106,44 +108,54 @@ fn fingerprint(table: &Listed) -> String {
 }
 
 impl Reader {
-    /// Connects, and builds the query for the job's table. An error of the kind `Data` ends only this job.
+    /// Connects, and builds the query for the job's table. A job is a request to read one table while the replication
+    /// stream continues. An error of the kind `Data` ends only this job.
     pub(super) async fn open(capture: &mut Capture, job: &Job) -> Result<Reader> {
         let catalog = capture.catalog.clone();
         let settings = capture.settings.clone();
+        // `listed` is the table's entry in PostgreSQL's catalog. `GONE` says that it was dropped or renamed, or is not
+        // captured.
         let listed = capture.tables().await?.into_iter().find(|table| table.id() == job.table);
         let listed = listed.ok_or_else(|| Error::data(GONE))?;
 
+        // `catalog` runs the queries about definitions. `wire` is the reader's own connection, for the rows.
         let mut wire = Wire::connect(&settings.endpoint, Purpose::Sql).await?;
         // The empty SELECT fails early if the table is locked or cannot be read.
         wire.query(&format!("{TIMEOUTS}; SET jit = off; SELECT FROM {} LIMIT 0", listed.sql())).await?;
         let fingerprint = wire.query(&format!("SELECT {}", fingerprint(&listed))).await?.concat();
-        // The error is kept for later, because a job that replaces rows may not need a key.
+        // A job with `replaces` makes the sinks remove the rows that its read lacks. It may not need a key, so the
+        // error is kept for later.
         let key = order(&catalog, &listed, job).await;
-        // The read leaves out the rows and the generated columns that the stream lacks.
+        // The read leaves out what the stream lacks. `subset` is the publication's row filter and column list for this
+        // table, and `omitted` identifies the generated columns that are not published.
         let subset = publication::subsets(&catalog, &settings).await?.remove(&listed.oid).unwrap_or_default();
         let omitted = publication::omitted_columns(&catalog, &settings).await?;
         if job.replaces {
             check_replacement(&mut wire, capture, &listed, job).await?;
         }
 
+        // `Scan` builds the table's schemas and its SELECT, here without a snapshot query of the user's own. Its
+        // `order` is the key with the positions of its columns in a row.
         let custom_query = None;
         let Scan { table, mut select, order } =
             Scan::new(capture, &listed, subset, omitted, key.clone().ok(), custom_query).await?;
         let (key, positions) = match key {
-            // In a table without a key, copies can distinguish new rows from old ones only at the end of a read.
+            // If the table's records have no key, sinks can distinguish new rows from old ones only at the end of a
+            // read. The empty key makes `read` use one cursor for the whole table.
             _ if job.replaces && !table.is_keyed() => Default::default(),
             Err(error) => return Err(error),
             Ok(_) => order.ok_or_else(|| Error::data("the publication lacks a column of the table's key"))?,
         };
         if job.replaces {
-            // The read continues under its id if the table has a key and the same definition. Otherwise it starts
-            // again.
+            // The events of a replacing read carry its id. An interrupted read continues under that id if the table has
+            // a key and the same definition. Otherwise it starts again with a new id.
             let definition = format!("{} {:?} {:?}", listed.oid, key.columns, table.definition.columns);
             capture.queue_mut().begin_read(&definition, table.is_keyed())?;
         }
 
         if let Some(filter) = &job.filter {
-            // A text that parses without the parentheses cannot close them.
+            // The filter is an SQL condition from the user. The server first parses it without parentheses, which fails
+            // for a text such as `a) OR (b` that would escape from the parentheses below.
             catalog.result_columns(&format!("{select} AND {filter}")).await?;
             // The line break ends a comment at the end of the filter.
             select += &format!(" AND ({filter}\n)");
@@ -175,7 +187,8 @@ impl Reader {
         }
     }
 
-    /// Reads the next rows of a table without a key. The stream must pass the cursor's snapshot only before the last ones.
+    /// Reads the next rows of a table without a key from the cursor. Only the last chunk waits until the stream has
+    /// passed the cursor's snapshot.
     async fn fetch(&mut self, progress: &Progress) -> Result<Chunk> {
         let visibility = match self.cursor.clone() {
             Some(visibility) => visibility,
@@ -229,7 +242,8 @@ impl Reader {
         }
         let visibility = self.begin().await?;
 
-        // The stored keys are valid only for the same table and key. Otherwise the read starts again.
+        // The stored keys are valid only for the same table and key. Otherwise the read starts again, and keeps only
+        // `restarts`, which counts how often too many moved keys have restarted it.
         let order = format!("{} {}", self.listed.oid, self.key.types.join(", "));
         if progress.order != order || progress.columns != self.key.columns {
             let columns = self.key.columns.clone();

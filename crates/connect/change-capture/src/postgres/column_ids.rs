@@ -42,7 +42,8 @@ pub(super) struct Streamed {
 /// The result for a Relation message.
 pub(super) struct Identified {
     pub ids: ColumnIds,
-    /// Why the table needs a new read.
+    /// Why the table needs a new read, which is a snapshot that repairs the copies of it in other systems. With
+    /// `Effect::Differs` they differ from the table, and with `Effect::Unsure` they do only after an unusual change.
     pub doubt: Option<(Effect, &'static str)>,
     /// The numbers that the columns have if no further message precedes a change from this position on. PostgreSQL sends
     /// one after any DDL, so the message then agrees with the catalog of that time.
@@ -74,6 +75,8 @@ impl KnownColumns {
     pub(super) async fn load(catalog: &Catalog, captured: &[Listed], stored: Option<&SourceOffset>) -> Result<Self> {
         let mut tables: BTreeMap<String, Known> = stored.and_then(column_ids::decode).unwrap_or_default();
         let new = Vec::from_iter(captured.iter().filter(|table| !tables.contains_key(&table.id())));
+        // These are the rows of `pg_attribute` by table. `None` means that they are not read for a streamed
+        // transaction. A dropped column has no name.
         let mut found = attributes::read(catalog, &Vec::from_iter(new.iter().map(|table| table.oid)), None).await?;
         // The names from the catalog hold from the present end of the WAL on.
         let position = (slot::wal_end(catalog).await?.0, 0);
@@ -145,14 +148,16 @@ impl KnownColumns {
         Ok(ids)
     }
 
-    /// The ids for a definition from the stream.
-    /// It updates the stored names, unless they are newer than the message.
+    /// The ids for `definition`, which is a table as a Relation message describes it. It updates the stored names,
+    /// unless they are newer than the message.
     pub(super) async fn identify(
         &mut self,
         catalog: &Catalog,
         definition: &Definition,
         streamed: Streamed,
     ) -> Result<Identified> {
+        // These are the table's present rows in `pg_attribute`. With the transaction's id, each row says whether a
+        // transaction with a lower id has made its last change.
         let attributes = attributes::read(catalog, &[definition.oid], Some(streamed.xid)).await?.into_values().next();
         let Some(attributes) = attributes else {
             // The table has been dropped since.
@@ -162,13 +167,17 @@ impl KnownColumns {
                 unless_described_again: None,
             });
         };
+        // The end of the WAL is read after the catalog, so it follows all DDL that `attributes` shows.
         let end = slot::wal_end(catalog).await?;
 
-        // A snapshot or the task's start can have read the catalog ahead of the stream.
+        // A snapshot or the task's start can have read the catalog ahead of the stream. The stored names are then newer
+        // than the message, and are no help in numbering its columns.
         let known = self.known(definition, streamed.position, streamed.time_us);
         let is_outdated = streamed.position < known.position;
         let previous = if is_outdated { Numbers::default() } else { known.numbers() };
         let columns = columns_of(definition);
+        // The message has only names, so this infers their numbers. `unknown` lists the names whose number is
+        // ambiguous.
         let numbers = attributes::number(&columns, &attributes, &previous);
 
         // In the first message of a table, the columns cannot be confused with earlier ones.
@@ -182,6 +191,8 @@ impl KnownColumns {
             true => Some((Effect::Unsure, UNSAFE)),
             false => Some((Effect::Differs, UNKNOWN)),
         };
+        // If the stream reaches `end` without another message, no DDL came in between. The ambiguous names are then the
+        // catalog's present ones, and `confirm` takes their numbers.
         let unless_described_again =
             attributes::by_name(&columns, &attributes).filter(|_| !is_certain).map(|numbers| (end, numbers));
         if is_outdated && !is_first {
@@ -189,7 +200,7 @@ impl KnownColumns {
         }
 
         if is_outdated {
-            // No event has had a header yet, so the ids can still be those of the earlier names.
+            // No event has carried this table's ids in a header yet, so the ids can start from the earlier names.
             known.names.clear();
             known.unnumbered = None;
         }
@@ -298,7 +309,7 @@ impl Known {
             let id = self.names.get(number).map_or_else(dropped, |present| self.ids.id_of(present));
             ids.by_name.insert(name.clone(), id);
         }
-        // No column has this number.
+        // A name without a certain number gets an id that no column has.
         ids.by_name.extend(numbers.unknown.iter().map(|name| (name.clone(), (name.clone(), i64::from(i16::MIN)))));
         ids
     }

@@ -73,6 +73,9 @@ fn connection_keys() -> Vec<Key> {
     ]
 }
 
+/// The keys for the replication slot, the publication and the snapshot. The default of a `choice` is its first value.
+/// The exception is `replica.identity.guard` (`guard::KEY`), whose default is `never` if `connector.class` is
+/// Debezium's class name.
 fn replication_keys() -> Vec<Key> {
     vec![
         choice("plugin.name", &["pgoutput"], "The logical decoding plug-in."),
@@ -130,10 +133,13 @@ fn type_keys() -> Vec<Key> {
 pub(super) struct Settings {
     pub config: Config,
     pub endpoint: Endpoint,
+    /// The include and exclude lists, and the column masks.
     pub selection: Selection,
+    /// How column types are converted: the keys `*.handling.mode` and `time.precision.mode`.
     pub modes: Modes,
     /// The `application_name` of the streaming connection, which shows whose slot it is.
     pub application: String,
+    /// The table in which users request snapshots, as `SCHEMA.TABLE`.
     pub signal_table: Option<String>,
 }
 
@@ -141,8 +147,10 @@ impl Settings {
     pub(super) async fn load(context: &ConnectorContext) -> Result<Settings, ConfigError> {
         let config = &context.config;
         check_names(config)?;
+        // This rejects `auto.repair` if other settings keep it from making a sink's table equal to the source.
         incremental::check(config)?;
         keys::check_supported(config, UNSUPPORTED)?;
+        // PostgreSQL keeps its tables in schemas, so the keys are `schema.include.list` and `schema.exclude.list`.
         let selection = Selection::new(config, "schema")?;
         let modes = Modes::new(config)?;
         // PostgreSQL keeps 63 printable ASCII characters.
@@ -157,7 +165,8 @@ impl Settings {
         self.config.warnings().warn(&format!("{subject} ({kind})"), message);
     }
 
-    /// Reports an event after which copies differ. A snapshot of `table` repairs them.
+    /// Reports an event after which copies, the tables that sinks build from the events, differ from their source. A
+    /// snapshot of `table` repairs them.
     pub(super) fn copy_differs(&self, subject: &str, kind: &str, table: Option<&str>, message: impl Display) {
         self.config.warnings().copy_differs(&format!("{subject} ({kind})"), table, message);
     }

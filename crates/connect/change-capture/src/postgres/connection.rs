@@ -124,7 +124,9 @@ impl Endpoint {
         Ok(client)
     }
 
-    /// Opens a socket and runs the protocol's start-up on it, with and without TLS as the mode says.
+    /// Opens a socket and calls `start`, which sends the start-up message and authenticates. If TLS or `start` fails,
+    /// it tries the mode's next attempt, with or without TLS, on a new socket. The error has the reasons of all
+    /// attempts.
     pub(super) async fn open<T, F>(&self, start: impl Fn(Box<dyn Socket>) -> F) -> Result<T, ConnectError>
     where
         F: Future<Output = Result<T, ConnectError>>,

@@ -3,7 +3,8 @@
 //! A background job reads them regularly. The capture compares them with the last ones, and stores them in one offset with
 //! the reads that they have caused. So a task that was stopped or killed misses nothing.
 //!
-//! A fingerprint is a table's definition in the catalog, and an observation has those of all captured tables. A
+//! A fingerprint is a table's definition in the catalog, and an observation has those of all captured tables. A copy is
+//! what a sink builds from a table's events, and a read is a new snapshot of the table that repairs its copies. A
 //! difference is a stored warning that copies differ from their table. A change has an effect, in rising order: copies
 //! are probably equal (`Rewritten`), equal if they follow column ids and types (`Followed`), usually equal (`Unsure`),
 //! or not (`Differs`).
@@ -60,9 +61,11 @@ impl Watcher {
         Watcher { settings, catalog, unpublished: HashMap::new() }
     }
 
-    /// It begins when the capture has set up the publication, and has taken its receiver.
+    /// Sends an observation after each pause, and never returns. It changes the publication only once the capture has
+    /// set that up and has taken its receiver.
     pub(super) async fn run(mut self, observations: watch::Sender<Option<Arc<Observation>>>) {
         let mut pause = MIN_INTERVAL;
+        // `retrying` reports failed checks in the task's status. They do not stop the task.
         let mut retrying = self.settings.config.warnings().retrying_in_background("check for DDL");
         loop {
             sleep(pause).await;
@@ -109,6 +112,8 @@ impl Watcher {
             if !is_stored && self.catalog.may_have_rows(table).await {
                 let message = "the publication lacks or has lacked the table, so its changes were not captured; add it and \
                     take an incremental snapshot, or leave it out of the lists";
+                // The first two arguments form the difference's key, and the third names the table whose snapshot
+                // repairs it.
                 self.settings.copy_differs(&id, "unpublished", Some(&id), message);
                 is_stored = true;
             }
@@ -205,6 +210,7 @@ impl Capture {
         // Otherwise it is behind the catalog, and may show states that no fingerprint has had.
         let present = observation.listed.get(&relation.oid).map(Listed::id);
         if let Some(present) = present.filter(|present| *present != table || was_renamed) {
+            // `of_rows` is a change with the effect `Differs` that matters only if the table has rows.
             self.report_change(&present, &Change::of_rows(RENAMED), &observation).await;
         }
         let change = match self.drift.last.tables.get(&table) {
@@ -247,7 +253,7 @@ impl Capture {
         Ok(())
     }
 
-    /// Makes `observation` the last one, and puts it into the next offsets.
+    /// Makes `observation` the last one, and puts it into `details`, the keys that each of the next offsets carries.
     fn remember(&mut self, observation: &Observation) {
         let fingerprints = &observation.fingerprints;
         let max_oid = fingerprints.tables.values().map(|table| table.oid).max().unwrap_or(0);
@@ -263,27 +269,34 @@ impl Capture {
         let text = packed::compress(&*vacated, MAX_STORED_BYTES).filter(|_| !vacated.is_empty());
         self.details.remove(VACATED_KEY);
         self.details.extend(text.map(|text| (VACATED_KEY.to_owned(), text.into())));
+        // The next flush then stores an offset even if the stream has not moved.
         self.mark_changed();
 
         self.drift.last = fingerprints.clone();
         self.drift.names = observation.listed.values().map(|table| (table.oid, table.id())).collect();
     }
 
-    /// Reports the tables that are gone, changed or new since `before`. With `has_new_lists`, it skips an older table
-    /// without a fingerprint, which the check of the lists reports as an added one.
+    /// Reports the tables that are gone, changed or new since `before`. `has_new_lists` means that the configuration's
+    /// include and exclude lists have changed. An older table without a fingerprint is then not reported as renamed,
+    /// because the check of the lists reports it as an added one.
     async fn compare(&mut self, before: &Fingerprints, now: &Observation, has_new_lists: bool) -> Result<()> {
         let settings = self.settings.clone();
         for (table, old) in before.tables.iter().filter(|(table, _)| !now.fingerprints.tables.contains_key(*table)) {
-            // A table that still exists under its name has only been left out of the lists.
+            // `listed` has all tables, captured or not. One that still exists under its name has only been left out of
+            // the include list, or excluded.
             let is_left_out = now.listed.get(&old.oid).is_some_and(|listed| listed.id() == *table);
             if !is_left_out {
+                // With `auto.repair`, this remembers the name. Otherwise it stores a difference, in whose key "DDL" is
+                // the kind.
                 self.report_gone(table, &Cause::new(Effect::Differs, table, "DDL", "the table was renamed or dropped"));
             }
         }
 
+        // Only PostgreSQL 18 and later can publish stored generated columns.
         let has_stored_columns = self.catalog.version >= publication::GENERATED_VERSION;
         for (table, new) in &now.fingerprints.tables {
-            // `generated` is empty for an ordinary column, and `s` for a stored generated one.
+            // Whether events have this column. `generated` is empty for an ordinary column, and `s` for a stored
+            // generated one. A column counts as included if matching it against the column lists fails.
             let is_streamed = |column: &str, generated: &str| {
                 (generated.is_empty() || generated == "s" && has_stored_columns)
                     && settings.selection.columns.allows(&format!("{table}.{column}")) != Ok(false)
@@ -292,21 +305,28 @@ impl Capture {
                 Some(old) if old == new => continue,
                 Some(old) => {
                     let attached = self.check_partitions(before, old, new, now).await?;
+                    // These are new columns with the name of a dropped or renamed one, whose values copies still have.
+                    // The call also updates the table's former column names in `vacated`.
                     let mut reused = new.reused_names(old, self.drift.vacated.entry(table.clone()).or_default());
                     reused.retain(|change| change.column.as_ref().is_some_and(|column| is_streamed(column, "")));
+                    // `since` gives the changes of the table's own definition and files.
                     new.since(old, is_streamed).into_iter().chain(attached).chain(reused).collect()
                 }
-                // A higher OID means that the table was created since. An older table has got a captured name by a
-                // rename.
+                // A higher OID means that the table was created since. `since_creation` gives a change if the stream
+                // may lack its first rows or values.
                 None if new.oid > before.max_oid => Vec::from_iter(new.since_creation()),
+                // An older table has got a captured name by a rename. `of_rows` is a change with the effect `Differs`
+                // that matters only if the table has rows.
                 None => Vec::from_iter((!has_new_lists).then(|| Change::of_rows(RENAMED))),
             };
-            // With `message.key.columns`, the records do not have the table's own key.
+            // With `message.key.columns`, the records do not have the table's own key, so a change of that key
+            // (`NEW_KEY`) does not affect copies.
             if settings.selection.has_key_columns(table)? {
                 changes.retain(|change| change.message != NEW_KEY);
             }
 
             if !before.tables.contains_key(table) {
+                // This has an effect only if copies may have the rows of an earlier table with this name.
                 self.report_new(table);
             }
             for change in &changes {
@@ -333,6 +353,7 @@ impl Capture {
                 attached.push(part);
             }
         }
+        // `is_reported` means that events name this table, and not its partitions.
         if new.is_reported {
             for part in attached {
                 // Only its first file shows that it has never been truncated.
@@ -353,6 +374,7 @@ impl Capture {
                 let name = now.listed.get(part).map(Listed::id).or_else(|| self.drift.names.get(part).cloned());
                 let message = "the partition was attached, detached or dropped without events for its rows, so a copy \
                     that merges the partitions differs";
+                // With `None`, no table's snapshot is recorded as the repair of this difference.
                 name.inspect(|name| self.settings.copy_differs(name, "DDL", None, message));
             }
         }

@@ -66,6 +66,8 @@ fn source_schema() -> Schema {
 
 /// The common records, with PostgreSQL's `source` field and messages.
 pub(super) struct Events {
+    /// What all change capture connectors share: the pending `records`, the `topic.prefix` as `prefix`, and the schemas
+    /// of the `source` and `transaction` fields as `source` and `block`.
     envelopes: Envelopes,
     /// The schemas of the key and the value of a logical decoding message.
     message: [Schema; 2],
@@ -118,8 +120,9 @@ impl Events {
         Ok(())
     }
 
-    /// Appends an update. If the key has changed, it appends a delete of the old key and an insert of the new one.
-    /// `old` is missing if the replica identity is not full and has not changed.
+    /// Appends an update (`u`). If the key has changed, it appends a delete (`d`) of the old key and an insert (`c`) of
+    /// the new one. `old` is missing if the replica identity is not `FULL` and the update has changed none of the
+    /// identity's columns.
     pub(super) fn update(&mut self, table: &Table, old: Option<&[Cell]>, new: &[Cell], source: &Source) -> Result<()> {
         let key = table.key(new)?;
         let after = table.row(new)?;
@@ -128,8 +131,12 @@ impl Events {
             return Ok(());
         };
 
+        // `before` has nulls in the columns outside the replica identity.
         let before = table.old_row(old)?;
         if table.changes_key(old, new)? {
+            // `Cell::Unchanged` is a large (TOAST) value that the update did not change, and that the WAL therefore
+            // lacks. A sink takes it from its row with the old key. If the update is repeated, that key may belong to
+            // another row.
             if !self.is_transactional && new.iter().any(|cell| matches!(cell, Cell::Unchanged)) {
                 let message = "a key update lacks a TOAST value, so a copy can get another row's value if a crash \
                     repeats the update; set REPLICA IDENTITY FULL, or `exactly.once.source.support=enabled`";
@@ -174,7 +181,7 @@ impl Events {
         }
         let parts =
             [before, after, self.source(source, &table.schema_name, &table.name), self.count(&table.id, source)];
-        // These headers let consumers follow renamed columns.
+        // These two headers let consumers follow renamed columns. `varbit_header` lists the key's `varbit(n)` fields.
         let [ids, former_names] = table.column_headers.clone();
         let headers = [header, ids, former_names, table.varbit_header.clone(), source.part.map(envelopes::read_header)];
         self.envelopes.change(op, &table.topic, &table.envelope, key, parts, headers);
@@ -215,6 +222,7 @@ impl Events {
         if source.marker == INCREMENTAL { Value::Null } else { self.envelopes.count(table, || source.transaction_id()) }
     }
 
+    /// Starts a transaction. With `provide.transaction.metadata`, this appends a BEGIN record, and `end` an END record.
     pub(super) fn begin(&mut self, source: &Source) {
         self.envelopes.begin(|| source.transaction_id(), source.time_us);
     }
@@ -234,6 +242,7 @@ impl Events {
             self.count(&Text::from_static("LOGICAL_DECODING_MESSAGE"), source),
             data(&self.message_body, vec![prefix.clone(), self.binary.value(content)]).value,
         ];
+        // The message's prefix is the only field of the key. `self.prefix` is the topic prefix.
         let record = keyed(format!("{}.message", self.prefix).into(), &self.message, prefix, value);
         self.records.push(record);
     }

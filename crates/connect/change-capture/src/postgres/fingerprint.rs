@@ -1,7 +1,8 @@
 //! The fingerprint of a table: its whole definition in the catalog, except for the parts that are known to be harmless.
 //!
-//! A change has an effect on the table's copies: they are probably equal (`Rewritten`), equal if they follow column ids
-//! and types (`Followed`), equal unless the change was an unusual one (`Unsure`), or not equal (`Differs`).
+//! A change has an effect on the table's copies, which consumers build from its change events: they are probably equal
+//! (`Rewritten`), equal if they follow column ids and types (`Followed`), equal unless the change was an unusual one
+//! (`Unsure`), or not equal (`Differs`). The *stream* is the logical replication of the connector's publication.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -121,6 +122,7 @@ pub(super) struct Fingerprint {
     rest: BTreeMap<i16, String>,
     /// Events have this name, and not that of its partitions or of its root.
     pub is_reported: bool,
+    /// Whether the publication includes the table, so that the stream has its changes.
     is_published: bool,
 }
 
@@ -172,7 +174,8 @@ impl Fingerprint {
                 changes.push(Change { effect, column: Some(column.name.clone()), ..Change::of_rows(message) });
             }
         }
-        // New files are a change of their own, unless they are harmless, or a column's change already reports more.
+        // A rewrite can change rows without any event, so new files are a change of their own. The exceptions are files
+        // that the stream accounts for, and a column's change that already has a more serious effect than `Followed`.
         if rewritten > 0
             && !self.was_streamed_since(old)
             && changes.iter().all(|change| change.effect == Effect::Followed)
@@ -190,8 +193,8 @@ impl Fingerprint {
         if self.key != old.key {
             changes.push(Change::of_table(Effect::Differs, NEW_KEY));
         }
-        // The stream has lacked rows if the table was unpublished or had another name in events, or if its entry was
-        // replaced.
+        // The stream has lacked rows if the table was unpublished, if events named its root or its partitions instead,
+        // or if its entry in the publication was replaced.
         if self.is_published && (!old.is_published || !old.is_reported || self.listing != old.listing) {
             changes.push(Change { kind: "unpublished", ..Change::of_rows(UNPUBLISHED) });
         }
@@ -248,6 +251,7 @@ impl Fingerprint {
         {
             Some((Effect::Followed, "the column has another type"))
         } else if has_new_default && self.key.contains(&number) {
+            // A key's schema includes the defaults of its columns, so the serialized keys may change.
             Some((Effect::Unsure, KEY_DEFAULT))
         } else if before.name != column.name {
             Some((Effect::Followed, "the column was renamed"))
@@ -296,6 +300,7 @@ impl Fingerprint {
     }
 
     /// Whether the stream describes the table as this fingerprint does. The publication may leave columns out.
+    /// `relation` is the stream's description, and `definition` is the one from which the events' schemas are built.
     pub(super) fn agrees_with(&self, relation: &Relation, definition: &Definition) -> bool {
         let types: HashMap<&str, u32> =
             self.columns.values().map(|column| (column.name.as_str(), column.type_oid)).collect();
@@ -366,7 +371,7 @@ impl Observation {
             let table = &listed[&get::<u32>(&row, 0)?];
             let mut fingerprint: Fingerprint = serde_json::from_str(&get::<String>(&row, 1)?).map_err(Error::failed)?;
             fingerprint.is_reported = reported.contains(&table.oid);
-            // The other queries are older, so only the entry shows a table that has just been added.
+            // `publication` and `tables` were read earlier, so only `listing` shows a table that has just been added.
             fingerprint.is_published = publication.contains(table) || fingerprint.listing.is_some();
             fingerprints.tables.insert(table.id(), fingerprint);
         }
@@ -374,7 +379,7 @@ impl Observation {
     }
 
     /// Four hashes over all captured tables up to `max_oid`: of their definitions, their columns' versions, their files
-    /// and the rest. Offsets store the result, so a change of a fact's format causes a false condition after an upgrade.
+    /// and the rest. Offsets store the result, so a change of a fact's format causes a false warning after an upgrade.
     pub(super) fn summary(&self, max_oid: u32) -> String {
         let mut hashes = [0_u64; 4];
         for table in self.fingerprints.tables.values().filter(|table| table.oid <= max_oid) {

@@ -1,8 +1,8 @@
 //! An event trigger that gives a replica identity to a published table that DDL has left without one.
 //!
 //! PostgreSQL would reject the next update of such a table. Only a trigger in the DDL's transaction acts early enough.
-//! Only a superuser can restore a dump that has it, so by default it comes only with a publication for all tables, which
-//! needs one too.
+//! Only a superuser can restore a dump that has the trigger. So by default it is created only with a publication
+//! for all tables, which needs a superuser too.
 
 use connect_api::Result;
 use connector_support::hex::hex;
@@ -27,14 +27,18 @@ pub(super) async fn is_wanted(catalog: &Catalog, settings: &Settings, is_new_pub
     Ok(mode == "always" || mode == "auto" && is_new_publication && has_all_tables && is_superuser)
 }
 
-/// Creates or drops the trigger as configured. Call this before the publication is created.
-/// Returns the name of the trigger if it exists afterwards.
+/// Creates or drops the trigger as configured, and returns its name if it exists afterwards. Call this before the
+/// publication is created, because the mode `auto` creates the trigger only if `is_new_publication` is true.
 pub(super) async fn apply(catalog: &Catalog, settings: &Settings, is_new_publication: bool) -> Result<Option<String>> {
     let name = name(settings.publication());
     let exists = !catalog.query("SELECT FROM pg_event_trigger WHERE evtname = $1", &[&name]).await?.is_empty();
     let sql = match exists {
+        // The drop cascades to the function, and from there to the trigger.
         true if settings.config.text(KEY) == "never" => format!("DROP SCHEMA {name} CASCADE"),
-        // The function runs as every user, so it must not go into an existing schema that someone else may own.
+        // The function runs with the privileges of any user who executes DDL. So it must not go into an existing schema
+        // that someone else may own, and `CREATE SCHEMA` fails if the name is taken. `guard.sql` is the function's
+        // body, which sets `REPLICA IDENTITY` to `DEFAULT` for a table with a primary key, and otherwise to `FULL` if
+        // it can. `literal` quotes a text as an SQL string.
         false if is_wanted(catalog, settings, is_new_publication).await? => format!(
             "CREATE SCHEMA {name};
              CREATE FUNCTION {name}.keep_replica_identity() RETURNS event_trigger LANGUAGE plpgsql

@@ -19,6 +19,7 @@ pub(super) const COMMIT_KEY: &str = "vltava_last_commit";
 /// The microseconds from 1970 to 2000, from which pgoutput counts.
 const EPOCH_US: i64 = 946_684_800_000_000;
 
+/// Identifies a server's WAL history, and one run of that server.
 #[derive(Deserialize, Serialize)]
 pub(super) struct Incarnation {
     /// The system identifier, which `initdb` chooses and which a backup keeps.
@@ -55,6 +56,8 @@ impl Incarnation {
     ) -> Result<Option<String>> {
         let text = stored.get(OFFSET_KEY).and_then(|value| value.as_str());
         let Some(old) = text.and_then(|text| serde_json::from_str::<Incarnation>(text).ok()) else { return Ok(None) };
+        // All transactions whose commit record starts before `resume` are processed. `time_us` is the offset's
+        // timestamp.
         let Offset { resume, time_us, .. } = Offset::read(stored)?;
         if old.system != self.system {
             return Ok(Some(format!(
@@ -74,8 +77,11 @@ impl Incarnation {
         Ok(self.find_restore(stored, resume, settings, catalog).await.unwrap_or(None).map(str::to_owned))
     }
 
-    /// Decodes the WAL from the slot to `resume` again. Its commits must be older than the server's start, and must include
-    /// the last one that was streamed, unless the slot has passed that.
+    /// Detects a restore that has kept the timeline, and returns its symptom as the end of a message about the server.
+    ///
+    /// It decodes the WAL from the slot to `resume` again, without advancing the slot. The task streamed that WAL
+    /// before the server's last start, so its commits must be older than that start. They must also include the last
+    /// commit that was streamed, unless the slot has passed it.
     async fn find_restore(
         &self,
         stored: &SourceOffset,
@@ -83,14 +89,18 @@ impl Incarnation {
         settings: &Settings,
         catalog: &Catalog,
     ) -> Result<Option<&'static str>> {
+        // A key that the offset lacks counts as 0. No slot or publication matches that, so no commit is expected then.
         let number = |key| stored.get(key).and_then(serde_json::Value::as_u64).unwrap_or(0);
         let commit = Lsn(number(COMMIT_KEY));
         let slot = literal(settings.slot());
         let publication = settings.publication();
-        // A BEGIN message has the commit's position and time. Another publication would select other transactions.
-        // The query selects the BEGIN messages, whose type byte is 66. Its first column says that the last streamed
-        // commit should be there but is missing. The second says that a commit before `resume` is newer than the
-        // server's start.
+        // Another publication would select other transactions, so the query passes the stream's options: its
+        // publication, and `messages` where the server supports it.
+        //
+        // The query selects the BEGIN messages: the type byte 66, then the commit's position and its time, each in 8
+        // big-endian bytes. The first column is true if the last streamed commit is missing, although the slot has not
+        // passed it and the publication still has the stored OID. The second is true if a commit before `resume` is
+        // newer than the server's start.
         let sql = format!(
             "SELECT EXISTS (SELECT FROM pg_replication_slots, pg_publication p WHERE slot_name = {slot}
                     AND confirmed_flush_lsn <= '{commit}' AND pubname = {name} AND p.oid::int8 = {oid})
@@ -109,6 +119,7 @@ impl Incarnation {
         );
         let rows = catalog.query(&sql, &[]).await?;
         let Some(row) = rows.first() else { return Ok(None) };
+        // Only a commit before `resume` is certain to be within the decoded range.
         if commit < resume && get::<bool>(row, 0)? {
             return Ok(Some("lacks the last transaction that was captured, so the database was restored"));
         }

@@ -12,7 +12,7 @@ use super::catalog::Catalog;
 use super::connection::Endpoint;
 use super::replication::Feed;
 
-/// A server that decodes a large transaction replies after half of `wal_sender_timeout`, which is 30 s by default.
+/// A server that decodes a large transaction responds after half of `wal_sender_timeout`, so after 30 s by default.
 const MAX_SILENCE: Duration = Duration::from_secs(45);
 /// The time between the checks of a silent server process that still works.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -34,7 +34,11 @@ impl Silence {
 
     /// Fails if the stream needs a new connection.
     /// A silent server process is tolerated as long as it is busy.
+    /// `feed` is the replication stream, and `catalog` a separate connection for queries. After the error, the worker
+    /// restarts the task.
     pub(super) async fn check(&mut self, feed: &Feed, catalog: &Catalog) -> Result<()> {
+        // The feed requests a reply after a few seconds without a message, so a healthy idle server stays below the
+        // limit.
         if feed.silence < MAX_SILENCE {
             self.limit = MAX_SILENCE;
             self.receiving.succeeded();
@@ -51,6 +55,7 @@ impl Silence {
             "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE pid = {process} AND state IS NOT NULL \
              AND coalesce(wait_event_type, '') NOT IN ('Client', 'Activity'))"
         );
+        // A query that fails or times out counts as a process that is not busy.
         if !matches!(timeout(QUERY_TIMEOUT, catalog.value(&is_busy)).await, Ok(Ok(true))) {
             return Err(Error::failed(message));
         }

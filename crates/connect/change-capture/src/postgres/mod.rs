@@ -84,7 +84,8 @@ impl Connector for PostgresConnector {
         true
     }
 
-    /// A task that streams acts on a restore or failover of the Kafka cluster itself.
+    /// Whether the task itself acts on records that a restore or failover of the Kafka cluster has lost. Only a task
+    /// that streams does. Otherwise the worker reports that the copy may differ.
     fn handles_lost_records(&self, config: &Config) -> bool {
         config.text("snapshot.mode") != "initial_only"
     }
@@ -147,6 +148,7 @@ fn key_of(error: &ConnectError) -> &'static str {
 /// Finds what would make the task fail at its start. It changes nothing.
 /// An `Err` is about the server as a whole, and the list has the errors of particular keys.
 async fn check_server(settings: &Settings) -> Result<Vec<ConfigError>> {
+    // A `Catalog` is a SQL connection with which the connector looks up the server's version, tables and slots.
     let catalog = match settings.endpoint.try_connect().await {
         Ok(client) => Catalog::new(client).await?,
         Err(error) => return Ok(vec![ConfigError::new(key_of(&error), error.message)]),
@@ -155,12 +157,14 @@ async fn check_server(settings: &Settings) -> Result<Vec<ConfigError>> {
         return Err(Error::fatal("change capture needs PostgreSQL 13 or later"));
     }
 
+    // These are the tables that the include and exclude lists select.
     let tables = publication::captured(&catalog.tables().await?, settings)?;
     // This fails if two tables would share a topic.
     if let Err(error) = capture::add_topics(&mut Topics::default(), &tables, settings) {
         return Ok(vec![error]);
     }
 
+    // `snapshot.mode=initial_only` does not stream, so it needs no slot and no publication.
     if !settings.streams() {
         return Ok(Vec::new());
     }
@@ -172,10 +176,13 @@ async fn check_server(settings: &Settings) -> Result<Vec<ConfigError>> {
     if let Err(error) = Wire::connect(&settings.endpoint, Purpose::Replication).await {
         errors.push(ConfigError::new("database.user", format!("{error}; the user needs the REPLICATION attribute")));
     }
+    // A missing slot is no error. `conflict` reports an existing one that is not a pgoutput slot of this database.
     let slot = slot::find(&catalog, settings.slot()).await?;
     errors.extend(slot.and_then(|slot| slot.conflict(settings.slot())).map(|why| ConfigError::new("slot.name", why)));
+    // `other_user` finds another of Vltava's connectors that streams from the slot.
     errors.extend(slot::other_user(&catalog, settings).await?.map(|why| ConfigError::new("slot.name", why)));
-    // The plan is not run. Its inner error says why the publication cannot be set up.
+    // `plan` returns the statements that would set up the publication and the replica identities, or an inner error
+    // that says why they must not run. Only that error is used here.
     errors.extend(publication::plan(&catalog, settings).await?.err());
     Ok(errors)
 }

@@ -1,7 +1,8 @@
 //! Source offsets in Debezium's format, with further keys for the progress of a snapshot.
 //!
-//! Only commit positions rise across transactions. So the stream resumes after the last complete transaction
-//! (`lsn_commit`), and skips the events of the next one (`txId`) up to `lsn` and `lsn_events_processed`.
+//! Transactions interleave in the WAL, so only their commits arrive in the order of their positions. The stream
+//! therefore resumes after the last complete transaction (`lsn_commit`), and skips the events of the next one (`txId`)
+//! up to `lsn` and `lsn_events_processed`.
 
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
@@ -65,6 +66,7 @@ pub(super) struct Offset {
     pub snapshot: Option<Progress>,
 }
 
+/// The source partition under which the offsets are stored. `prefix` is the connector's `topic.prefix`.
 pub(super) fn partition(prefix: &str) -> SourcePartition {
     SourcePartition::from_iter([("server".to_owned(), prefix.into())])
 }
@@ -79,22 +81,29 @@ impl Offset {
         let is_true = |key: &str| stored.get(key) == Some(&Value::Bool(true));
 
         let lsn = number("lsn")?;
-        // An offset without a commit position, such as a snapshot's, resumes at its last processed position.
+        // `lsn` is the position of the last event, `lsn_proc` the last processed position, and `lsn_commit` that of the
+        // last commit. An offset without a commit position, such as a snapshot's, resumes at one of the others.
         let resume = number("lsn_commit")?.or(number("lsn_proc")?).or(lsn).ok_or_else(|| invalid("lsn"))?;
-        // These types are within a transaction. After a COMMIT, the offset has no partial one.
+        // `messageType` is the type of the last event. These types are within a transaction. After any other, such as
+        // COMMIT, `partial` is `None`.
         let kinds = ["BEGIN", "INSERT", "UPDATE", "DELETE", "TRUNCATE", "MESSAGE"];
         let kind = kinds.into_iter().find(|kind| stored.get("messageType").is_some_and(|stored| stored == kind));
+        // This is the number of events at `lsn` to skip on resuming. No change is processed yet at a BEGIN. An offset
+        // without a count stands for one event.
         let count = match kind {
             Some("BEGIN") => 0,
             // Debezium does not count messages, and leaves the count of the previous change in the offset.
             Some("MESSAGE") => 1,
             _ => number("lsn_events_processed")?.unwrap_or(1),
         };
+        // The stream identifies a transaction by PostgreSQL's 32-bit id, which is the low half of a 64-bit `txId`.
         let partial = match (kind, number("txId")?, lsn) {
             (Some(kind), Some(xid), Some(lsn)) => Some(Partial { xid: xid as u32, lsn: Lsn(lsn), count, kind }),
             _ => None,
         };
 
+        // In Debezium's offsets, `snapshot` is either a boolean or the snapshot's kind. Either of the other two flags
+        // marks its end.
         let in_snapshot = is_true("snapshot") || stored.get("snapshot").is_some_and(|kind| kind == "INITIAL");
         let is_unfinished = in_snapshot && !is_true("snapshot_completed") && !is_true("last_snapshot_record");
         let snapshot = if is_unfinished { Some(Progress::read(stored)?) } else { None };

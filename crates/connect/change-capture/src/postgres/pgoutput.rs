@@ -69,12 +69,14 @@ pub(super) enum Event {
     Commit {
         end: Lsn,
     },
+    /// The transaction was replicated from the server `name`, where it was committed at `lsn`.
     Origin {
         lsn: Lsn,
         name: String,
     },
     Relation(Relation),
     Change(Change),
+    /// The OIDs of the truncated tables.
     Truncate(Vec<u32>),
     /// From `pg_logical_emit_message`.
     Message {
@@ -82,7 +84,7 @@ pub(super) enum Event {
         prefix: String,
         content: Bytes,
     },
-    /// A message about a type, which the catalog describes better.
+    /// The name of a custom type. It is not decoded, because the connector reads types from the server's catalog.
     Type,
 }
 
@@ -168,6 +170,7 @@ fn change(kind: u8, body: &mut Bytes) -> Result<Change> {
     Ok(change)
 }
 
+/// Decodes the columns of a row. Each starts with `n` for a null, `u` for an unchanged TOAST value, or `t` for text.
 fn tuple(body: &mut Bytes) -> Result<Vec<Cell>> {
     let count = body.try_get_u16().wire()?;
     let mut cells = Vec::with_capacity(count.into());

@@ -132,7 +132,7 @@ pub(super) async fn find(catalog: &Catalog, name: &str) -> Result<Option<Publica
     }))
 }
 
-/// The kinds of generated columns that the stream lacks, as in [`Listed::generated`].
+/// The kinds of generated columns that the stream lacks: `s` for stored ones, and `v` for virtual ones.
 pub(super) async fn omitted_columns(catalog: &Catalog, settings: &Settings) -> Result<&'static str> {
     let publication = find(catalog, settings.publication()).await?.unwrap_or_else(|| Publication::planned(catalog));
     Ok(if publication.has_stored_columns { "v" } else { "sv" })
@@ -204,19 +204,22 @@ pub(super) async fn add_new(catalog: &Catalog, settings: &Settings, tables: &[Li
     Ok(handled)
 }
 
-/// The statements that set replica identities and the publication. The inner error says why they must not run.
+/// The SQL statements that set replica identities, and then create or extend the publication. The outer error is a
+/// failure to find out. The inner one is a problem with the configuration, for which the statements must not run.
 pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Result<Vec<String>, ConfigError>> {
     let existing = find(catalog, settings.publication()).await?;
     let mut tables = catalog.tables().await?;
     let mut statements = Vec::new();
     let mut altered = Vec::new();
 
-    // The existing tables without a key get the identity that the guard gives to later ones.
+    // The guard is an event trigger that gives a replica identity to a table that later DDL leaves without one. If
+    // it is about to be created with a publication for all tables, and `auto.repair` is on, the existing tables
+    // without an identity get one too.
     let is_new = existing.is_none() && settings.config.text(MODE) == "all_tables";
-    // The guard is an event trigger that sets a replica identity after DDL.
     let is_new_publication = true;
     let is_guarded =
         is_new && settings.config.flag(AUTO_REPAIR) && guard::is_wanted(catalog, settings, is_new_publication).await?;
+    // `wants_full_identity` is true for the tables that `replica.identity.autoset.values` selects.
     for table in tables.iter_mut().filter(|table| !table.has_full_identity) {
         let selection = &settings.selection;
         let lacks_identity = table.is_logged && !table.is_partitioned && !table.has_identity;
@@ -243,6 +246,7 @@ pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Resul
     }
 
     let mut captured = captured(&tables, settings)?;
+    // PostgreSQL cannot publish an unlogged table.
     captured.retain(|table| table.is_logged);
     // An older server does not stream generated columns, so the records of such a table need `message.key.columns`.
     for table in captured.iter().filter(|table| !table.has_full_identity && !table.generated_in_key.is_empty()) {
@@ -252,7 +256,8 @@ pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Resul
     }
 
     let target = existing.clone().unwrap_or_else(|| Publication::planned(catalog));
-    // The signal table must be published too, unless it is captured anyway or that would block its updates.
+    // Users send commands to the connector by inserting into the signal table (`signal.data.collection`). So it is
+    // published too, unless it is captured anyway or that would block its updates.
     let signals = tables.iter().find(|table| table.is_logged && settings.is_signal_table(&table.schema, &table.name));
     let signals = signals
         .filter(|signal| target.blocks(signal).is_none() && captured.iter().all(|other| other.oid != signal.oid));
@@ -308,6 +313,7 @@ fn statement(
                 None => format!("CREATE PUBLICATION {name} FOR TABLE {list}{options}"),
             }))
         }
+        // The other modes leave an existing publication as it is.
         _ => Ok(None),
     }
 }
@@ -334,6 +340,8 @@ fn check_identities<'a>(
 pub(super) async fn report(catalog: &Catalog, settings: &Settings, tables: &[Listed]) -> Result<BTreeSet<u32>> {
     let mut missing = BTreeSet::new();
     let Some(publication) = find(catalog, settings.publication()).await? else { return Ok(missing) };
+    // These two warnings are about a configuration key. `settings.warn` below warns once for each table and kind of
+    // problem.
     let warnings = settings.config.warnings();
     if !publication.has_all_operations {
         warnings

@@ -23,7 +23,8 @@ use super::wire::{Purpose, Reader, Wire, WireResult, Writer, literal, take};
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// A server that has been silent for this long is asked for a reply.
 const PING_AFTER: Duration = Duration::from_secs(5);
-/// The most silence that one read counts. In a longer pause between reads, the server was not asked.
+/// The most time that one read adds to the silence. During a longer pause between reads, the server was not asked for
+/// a reply.
 const MAX_SILENCE_STEP: Duration = Duration::from_secs(1);
 /// The first `server_version_num` whose pgoutput sends logical decoding messages.
 pub(super) const MESSAGES_VERSION: u32 = 140_000;
@@ -54,7 +55,9 @@ impl Feed {
     /// Streams the transactions from `start` on. `stored` is the position that the slot may advance to.
     pub(super) async fn open(settings: &Settings, start: Lsn, stored: watch::Receiver<Lsn>) -> Result<Feed> {
         let mut wire = Wire::connect(&settings.endpoint, Purpose::Replication).await?;
+        // The application name shows whose slot it is.
         wire.query(&format!("SET application_name = {}", literal(&settings.application))).await?;
+        // `wire` converts an error into a failure of the connection.
         let version: u32 = wire.query("SHOW server_version_num").await?.concat().parse().wire()?;
         let process = wire.query("SELECT pg_backend_pid()").await?.concat().parse().wire()?;
         let command = format!(
@@ -85,8 +88,8 @@ impl Feed {
         }
     }
 
-    /// Like [`Reader::fill`], but it returns false after `wait`.
-    /// True means that the socket may have more bytes.
+    /// Waits for bytes from the socket and buffers them, as [`Reader::fill`] does. Returns true if the socket may have
+    /// more bytes, and false if it has none or `wait` has passed.
     pub(super) async fn fill(&mut self, wait: Duration) -> Result<bool> {
         let outcome = timeout(wait, self.reader.fill()).await;
         let now = Instant::now();
@@ -96,18 +99,22 @@ impl Feed {
         outcome.unwrap_or(Ok(false))
     }
 
-    /// The next item, if it has been read from the socket.
+    /// Takes the next item from the bytes that `fill` has buffered. `None` if they hold no whole item yet.
     pub(super) fn buffered(&mut self) -> Result<Option<Item>> {
         let mut body = loop {
+            // The reader returns a message's type byte and body, and fails if the message is an ErrorResponse.
             match self.reader.buffered()? {
                 None => return Ok(None),
                 // CopyData has an item. CopyDone or CommandComplete ends the stream.
                 Some((b'd', body)) => break body,
                 Some((b'c' | b'C', _)) => return Err(Error::failed("PostgreSQL is shutting down")),
+                // Any other message, such as a NoticeResponse, is skipped.
                 Some(_) => {}
             }
         };
         let size = body.len();
+        // `wire` converts an error into a failure of the connection. The position after the kind is the start of the
+        // WAL data, or in a keepalive the end of what the server has sent.
         let kind = body.try_get_u8().wire()?;
         let position = lsn(&mut body)?;
         // `w` is WAL data, and the other kind is a keepalive.
@@ -141,8 +148,8 @@ async fn report(
             Ok(()) = stored.changed() => false,
             _ = ticks.tick() => false,
         };
-        // A server that shuts down waits until the flush position reaches the end of the WAL. A response without one
-        // leaves the slot as it is, and makes the server use the write position for that.
+        // A server that shuts down requests responses until the flush position reaches the end of the WAL. A response
+        // has no flush position, which leaves the slot as it is, and makes the server test the write position instead.
         let flushed = if is_response { Lsn::default() } else { *stored.borrow() };
         let written = flushed.max(*received.borrow());
         let wants_reply = wants_reply.swap(false, Ordering::Relaxed);

@@ -63,10 +63,14 @@ pub(super) async fn table(catalog: &Catalog, settings: &Settings) -> Result<Opti
     Ok(Some(table))
 }
 
-/// Checks a signal and writes it. The task gets it in order with the changes.
+/// Checks a signal that a user has sent to the connector, and writes it to the source database. The task gets it
+/// through its replication slot, in order with the changes.
 pub(super) async fn send(settings: &Settings, signal: &Signal) -> Result<()> {
+    // This parses the signal's type and data, and fails if they are invalid.
     let action = signal.action()?;
     let catalog = Catalog::connect(&settings.endpoint).await?;
+    // A connector with `snapshot.mode=initial_only` does not stream. A slot has no confirmed position while it is being
+    // created.
     if !settings.streams() || slot::find(&catalog, settings.slot()).await?.is_none_or(|slot| slot.confirmed.is_none()) {
         return Err(Error::data("the connector has no replication slot; send the signal when its task is streaming"));
     }
@@ -76,9 +80,10 @@ pub(super) async fn send(settings: &Settings, signal: &Signal) -> Result<()> {
         let tables = publication::streamed(&catalog, settings).await?;
         let names: Vec<String> = tables.iter().map(Listed::id).collect();
         for job in request.jobs(&settings.config, &names)? {
-            // A job that replaces rows can also read a table without a key.
+            // A job with `replaces` makes the sinks remove the rows that it does not read. It can also read a table
+            // without a key.
             if let Some(index) = names.iter().position(|name| *name == job.table).filter(|_| !job.replaces) {
-                // Any other job needs a key in whose order to read.
+                // Any other job needs a key in whose order to read, and `order` fails if the table has none.
                 chunks::order(&catalog, &tables[index], &job).await.map_err(|error| error.context(&job.table))?;
             }
         }
@@ -87,6 +92,7 @@ pub(super) async fn send(settings: &Settings, signal: &Signal) -> Result<()> {
     // The signal's commit does not wait for synchronous standbys.
     catalog.execute("SET synchronous_commit = local").await?;
     let Some(table) = table(&catalog, settings).await? else { return send_message(&catalog, settings, signal).await };
+    // The column `data` holds JSON as text. Data that is a string is taken to be that text already.
     let data = signal.data.as_str().map_or_else(|| signal.data.to_string(), str::to_owned);
     let values = [&signal.id, &signal.kind, &data].map(|text| literal(text)).join(", ");
     let insert = format!("INSERT INTO {}.{} VALUES ({values})", identifier(&table.schema), identifier(&table.name));
@@ -99,6 +105,7 @@ async fn send_message(catalog: &Catalog, settings: &Settings, signal: &Signal) -
     if !has_channel(&settings.config, "source") {
         return Err(Error::data("add `source` to `signal.enabled.channels`"));
     }
+    // `pgoutput` sends logical decoding messages only from PostgreSQL 14 on.
     if catalog.version < MESSAGES_VERSION as i32 {
         return Err(Error::data(format!("PostgreSQL 13 needs a signal table; set `{SIGNAL_TABLE}`")));
     }

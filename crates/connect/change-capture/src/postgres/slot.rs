@@ -70,6 +70,7 @@ pub(super) async fn find_released(catalog: &Catalog, name: &str) -> Result<Optio
     let deadline = tokio::time::Instant::now() + RELEASE_TIMEOUT;
     loop {
         let slot = find(catalog, name).await?;
+        // A missing or unsuitable slot is returned at once, because the connector cannot stream from it anyway.
         let Some(process) = slot.filter(|slot| slot.is_suitable).and_then(|slot| slot.user) else { return Ok(slot) };
         if tokio::time::Instant::now() >= deadline {
             return Err(Error::failed(format!(
@@ -98,10 +99,13 @@ impl Slot {
     }
 }
 
-/// Where to continue in `slot`, or whether to start again with a new one. It fails if changes would be missed, unless the
-/// settings allow that. `divergence` says why the slot's WAL is not that of the stored offset. `follows_loss` says that
-/// the cluster was restored or has failed over since the offset was stored.
-/// That is the Kafka cluster. A `Gap` in the result describes changes that the task skips.
+/// Decides whether the task continues in `slot`, and at which offset, or starts again with a new slot. It fails if
+/// changes would be missed, unless the settings allow that. A `Gap` in the result describes changes that the task
+/// skips. Its `starts_again` says that a new snapshot follows, and its `subject` names it in the connector's warnings.
+///
+/// `stored` is the connector's offset in Kafka, whose `resume` is the WAL position at which the stream must continue.
+/// `divergence` says why the slot's WAL is not that of the stored offset. `follows_loss` says that the Kafka cluster
+/// was restored or has failed over since the offset was stored, and so may have lost records and later offsets.
 pub(super) fn continuation(
     slot: Option<Slot>,
     stored: Option<Offset>,
@@ -119,6 +123,7 @@ pub(super) fn continuation(
     let confirmed = slot.filter(|slot| !slot.is_invalidated).and_then(|slot| slot.confirmed);
     // Without an offset, a usable slot continues at its own position, with a snapshot if the mode takes one.
     let Some(stored) = stored else {
+        // The default is the progress of a snapshot that has not begun.
         let snapshot = settings.takes_snapshot().then(Default::default);
         let offset = confirmed.map(|resume| Offset { resume, snapshot, ..Offset::default() });
         return Ok(offset.map_or(Start::NewSlot(None), |offset| Start::Continue(offset, None)));
@@ -126,6 +131,7 @@ pub(super) fn continuation(
 
     let trusts_slot = matches!(settings.config.text("offset.mismatch.strategy"), "trust_slot" | "trust_greater_lsn");
     let may_start_again = matches!(settings.snapshot_mode(), "when_needed" | "always");
+    // With `auto.repair`, the connector reads tables again by itself if their copies downstream may differ from them.
     let repairs = settings.config.flag(AUTO_REPAIR);
     // Each arm either decides, or gives the slot's problem and the end of the changes that were missed.
     let (problem, end) = match confirmed {
@@ -143,19 +149,23 @@ pub(super) fn continuation(
         }
         Some(_) if let Some(problem) = divergence => (problem, wal_end),
         Some(confirmed) if confirmed <= stored.resume => return Ok(Start::Continue(stored, None)),
-        // All tables are read again after a loss anyway, so this gap needs no decision.
+        // From here on, the slot is ahead of the stored offset. A task that skips to it drops `partial`, which is its
+        // position within an unfinished transaction.
+        // With `auto.repair`, all tables are read again after a loss anyway, so this gap needs no decision.
         Some(resume) if follows_loss && repairs => {
             let message = format!("the cluster has lost the offsets between {} and {resume}", stored.resume);
             let gap = Gap { subject: "slot", message, starts_again: false };
             return Ok(Start::Continue(Offset { resume, partial: None, ..stored }, Some(gap)));
         }
-        // The loss gives each table a difference, whose read also covers the changes in between.
+        // After a loss, the connector already raises the warning `copy-differs` for each table. The new read that this
+        // calls for also covers the skipped changes, so no gap is reported.
         Some(resume) if follows_loss && !may_start_again => {
             return Ok(Start::Continue(Offset { resume, partial: None, ..stored }, None));
         }
         Some(confirmed) => (format!("is at {confirmed}, ahead of the stored offset"), confirmed),
     };
 
+    // `time_us` is 0 if the stored offset has no time.
     let time = jiff::Timestamp::from_microsecond(stored.time_us).ok().filter(|_| stored.time_us > 0);
     let missed = format!(
         "the replication slot {name} {problem}: any changes between the WAL positions {}{} and {end} were missed",
@@ -181,7 +191,7 @@ fn start_again(message: String, remedy: &str, is_allowed: bool, settings: &Setti
     if is_allowed {
         return Ok(Start::NewSlot(Some(gap)));
     }
-    // This stores a warning that copies differ. `None` says that nothing has kept `auto.repair` from a read.
+    // This stores the warning `copy-differs`. The `None` means that it names no obstacle to `auto.repair`.
     gap.raise(&settings.config, None);
     let repair = ". Set `snapshot.mode=when_needed`, so that `auto.repair` reads all tables again";
     Err(Error::fatal(gap.message + if settings.config.flag(AUTO_REPAIR) { repair } else { remedy }))

@@ -23,14 +23,14 @@ use crate::debezium::waiting::{self, Reread};
 /// A transaction that sees the database at one position, and the tables that it has to read.
 pub(super) struct Snapshot {
     wire: Wire,
-    /// The server process of `wire`.
+    /// The id of the server process behind `wire`, by which a COPY is cancelled.
     process: String,
     pub lsn: Lsn,
     pub progress: Progress,
     pending: Vec<Listed>,
     /// The row filters and column lists of the publication, by table.
     subsets: BTreeMap<u32, Subset>,
-    /// The kinds of generated columns to leave out.
+    /// The kinds of generated columns to leave out: `s` for stored ones, and `v` for virtual ones.
     omitted: &'static str,
     source: Source,
     /// The rows that this run has read.
@@ -73,7 +73,8 @@ impl Snapshot {
             }
         }
 
-        // The stream would never update or delete what the publication leaves out.
+        // The snapshot omits what the publication leaves out, because the stream would never update or delete it.
+        // `snapshot.mode=initial_only` has no stream, and so reads everything.
         let Capture { catalog, settings, .. } = capture;
         let (subsets, omitted) = match settings.streams() {
             true => {
@@ -99,6 +100,8 @@ impl Snapshot {
             if !capture.settings.streams() {
                 let message = "`initial_only` continues after a restart, so a row whose key has changed meanwhile \
                     can be missing or repeated; reset the offsets, or use `snapshot.mode=initial`";
+                // Copies are the tables that sinks build from the events. `None` says that no table's snapshot repairs
+                // them.
                 capture.settings.copy_differs(&self.pending[index].id(), "resumed", None, message);
             }
             self.pending[..=index].rotate_right(1);
@@ -111,7 +114,7 @@ impl Snapshot {
     pub(super) async fn unread(&self, capture: &Capture) -> Result<Unread> {
         // A user's query may leave rows out, so it does not make their changes redundant.
         let whole = self.pending.iter().filter(|table| capture.settings.snapshot_query(&table.id()).is_none());
-        // `check_cursor` has moved the cursor's table to the front.
+        // `split` is the table that is partly read. `check_cursor` has moved it to the front.
         let split = match (&self.progress.cursor, self.pending.first()) {
             (Some(cursor), Some(table)) => order(capture, table).await?.map(|key| (cursor.clone(), key)),
             _ => None,
@@ -154,7 +157,8 @@ impl Snapshot {
         let settings = capture.settings.clone();
         let key = order(capture, listed).await?;
         let scan = Scan::new(capture, listed, subset, self.omitted, key, settings.snapshot_query(&listed.id())).await?;
-        // This is set if a task with `auto.repair` has resumed. An earlier run may have written some of these rows.
+        // This is set if a task with `auto.repair` has resumed. An earlier run may have written some of these rows, and
+        // without a key, a sink would have them twice.
         if capture.repeats_until.is_some() && !scan.table.is_keyed() {
             capture.report_keyless_repeats(&scan.table.id);
         }
@@ -171,7 +175,8 @@ impl Snapshot {
         // If a query without an order has to run again, `reread` skips the rows that were emitted before.
         let mut reread = Reread::default();
         loop {
-            // CopyData (`d`) has a row, and ReadyForQuery (`Z`) ends the COPY.
+            // CopyData (`d`) has a row, and ReadyForQuery (`Z`) ends the COPY. `skips` fails if a query that runs again
+            // returns other rows, or if its end (`None`) comes too early.
             let line = match self.wire.reader.next().await.map_err(|error| scan.classify(error))? {
                 (b'd', line) if !reread.skips(Some(&line))? => line,
                 (b'Z', _) if !reread.skips(None)? => break,
@@ -184,7 +189,9 @@ impl Snapshot {
                     self.progress.cursor = scan.cursor(listed.oid, &cells);
                 }
                 self.report(capture, listed, rows, total);
-                // The worker takes no batch, as in a pause. The wait is boxed to keep this future small.
+                // The Connect worker has taken no batch for a while, as in a pause, and the table must not stay locked
+                // meanwhile. The query then is repeated and returns this row again. The wait is boxed to keep this
+                // future small.
                 if waiting::is_blocked(&capture.batches).await {
                     Box::pin(self.wait_unlocked(capture, listed, &scan)).await?;
                     reread.restart();
@@ -196,9 +203,12 @@ impl Snapshot {
             if scan.order.is_none() {
                 reread.add(&line);
             }
+            // The cells share the line's buffer, so the batch keeps all of it in memory.
             capture.batch_bytes += line.len();
             copy_row(line, &mut cells)?;
             self.source.marker = if rows == 0 { first_marker } else { "true" };
+            // This appends the row's record to the batch. `r` is Debezium's operation for a row that a snapshot has
+            // read.
             capture.events.row("r", &scan.table, &cells, &self.source)?;
             rows += 1;
         }

@@ -1,7 +1,11 @@
 //! Turns the replication stream into batches, and tracks the position to resume from.
 //!
-//! The capture holds the batch that is being built, and the backfill runs incremental snapshots beside the stream. A
-//! Relation message describes a table before its changes. A report on a table says that its copies may differ from it.
+//! The capture holds the batch that is being built, and the backfill runs incremental snapshots beside the stream.
+//! These read a table again in chunks, and buffer the rows of a chunk until they are emitted. A signal is a command for
+//! the task that arrives in the WAL, such as the request for such a snapshot.
+//!
+//! A Relation message describes a table before its changes. A report on a table says that its copies, which consumers
+//! build from the records, may differ from it. With `auto.repair`, the connector then reads the table again.
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
@@ -50,7 +54,8 @@ pub(super) struct Stream<'a> {
     backlog: Option<Backlog>,
     /// `None` for a table that is not captured.
     tables: HashMap<u32, Option<(Relation, Table)>>,
-    /// By table, see [`Identified::unless_described_again`].
+    /// By table OID, the numbers that its columns have if no further Relation message precedes a change from this
+    /// position on. `confirm_ids` applies them.
     unconfirmed: HashMap<u32, (Lsn, Names)>,
     /// The OID of the signal table, once the server has described it.
     signal_table: Option<u32>,
@@ -109,12 +114,15 @@ impl<'a> Stream<'a> {
         loop {
             // This looks for DDL that has changed rows without events.
             self.capture.check_drift().await?;
+            // This starts the new reads of tables that `auto.repair` has found to be due.
             self.capture.schedule_repairs().await?;
             // Incremental snapshots read nothing during a backlog. `is_busy` says that the next step needs no further
             // input.
             let is_busy = self.backfill.step(self.capture, &self.offset, self.backlog.is_none()).await?;
             let wait = if is_busy { Duration::ZERO } else { tick };
+            // `has_more` means that the socket may have more bytes.
             let has_more = feed.fill(wait).await?;
+            // This fails if the server has been silent for so long that the stream needs a new connection.
             silence.check(&feed, &self.capture.catalog).await?;
             while let Some(item) = feed.buffered()? {
                 if self.process(item).await?.is_break() {
@@ -159,7 +167,7 @@ impl<'a> Stream<'a> {
             Item::Keepalive(lsn) | Item::Event(Event::Begin { commit: lsn, .. }, ..) if lsn >= end => {
                 return Ok(ControlFlow::Break(()));
             }
-            // This position is the end of the message's record.
+            // This position is the end of the message's record, so a message at `end` still belongs to the backlog.
             Item::Event(Event::Message { is_transactional: false, .. }, lsn, _) if lsn > end => {
                 return Ok(ControlFlow::Break(()));
             }
@@ -177,8 +185,8 @@ impl<'a> Stream<'a> {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Applies an event at `lsn` to the batch and the offset. The records of one that an earlier run has processed are
-    /// discarded.
+    /// Applies an event at `lsn` to the batch and the offset. After a restart, the server sends an interrupted
+    /// transaction from its start, so this discards the records of the events that the earlier run has processed.
     async fn event(&mut self, event: Event, lsn: Lsn) -> Result<()> {
         match event {
             Event::Begin { commit, time_us, xid } => {
@@ -186,13 +194,17 @@ impl<'a> Stream<'a> {
                 self.begin(time_us, xid, lsn);
             }
             Event::Commit { end } => {
-                // The offset stores this position, with which the next start can detect a restored database.
+                // The offset stores the start of the commit record, with which the next start can detect a restored
+                // database. The stream itself resumes at `end`, the end of that record.
                 self.capture.last_commit = Some(self.commit);
                 self.complete(end);
+                // With `provide.transaction.metadata`, this appends the END record with the transaction's event counts.
                 self.capture.events.end(&self.source);
             }
+            // The transaction was replicated from another server. `source` supplies the metadata of its records.
             Event::Origin { lsn, name } => self.source.origin = Some((name.into(), lsn)),
             Event::Relation(relation) => self.relation(relation).await?,
+            // The catalog describes a type better than this message does.
             Event::Type => {}
             Event::Change(change) => {
                 let kind = match &change.new {
@@ -200,18 +212,20 @@ impl<'a> Stream<'a> {
                     Some(_) => "UPDATE",
                     None => "DELETE",
                 };
-                // If an incremental snapshot holds older rows of this table, they must precede the change.
+                // The queue's current job is the running incremental snapshot. Buffered rows that are older than this
+                // change must be emitted first, or they would overwrite it in the copies.
                 if self.capture.queue().current().is_some()
                     && let Some(Some((_, table))) = self.tables.get(&change.table)
                 {
                     self.backfill.before_change(self.capture, &self.offset, table, &change).await?;
                 }
                 let repeated = self.advance(lsn, kind);
+                // An insert into the signal table is a signal, unless an earlier run has processed it.
                 if self.signal_table == Some(change.table) && change.is_insert && repeated.is_none() {
                     let signal = signals::of_row(change.new.as_deref().unwrap_or_default());
                     self.backfill.signal(self.capture, signal).await?;
                 }
-                // Repeated events are built again only for their counts.
+                // A repeated change is built only if the END record must count it. `discard` removes its records.
                 if repeated.is_none() || self.capture.events.counts_events() {
                     self.change(&change).await?;
                 }
@@ -219,34 +233,41 @@ impl<'a> Stream<'a> {
             }
             Event::Truncate(tables) => {
                 for oid in tables {
+                    // A running snapshot of a table without a key starts again if it still sees the truncated rows.
                     self.backfill.note_truncate(oid);
                     // `None` emits all buffered rows of the table that are older than the truncate.
                     self.backfill.release(self.capture, &self.offset, oid, None).await?;
                     let repeated = self.advance(lsn, "TRUNCATE");
                     if let Some(Some((_, table))) = self.tables.get(&oid) {
+                        // `t` is the code of a truncate in `skipped.operations`. Without its record, the copies keep
+                        // the rows that the table has lost.
                         if self.capture.events.skips("t") && repeated.is_none() {
                             self.capture.report(
                                 &table.id,
                                 Cause::new(Effect::Differs, &table.id, "truncate", SKIPPED_TRUNCATE),
                             );
                         }
-                        // A truncate has no row, and gets no header for a read.
+                        // `part` is the header that relates a row to a new read of its table. A truncate has no row.
                         self.source.part = None;
                         self.capture.events.truncate(table, &self.source);
                     }
                     self.discard(repeated);
                 }
             }
+            // A client has written this logical decoding message with `pg_logical_emit_message`.
             Event::Message { is_transactional, prefix, content } => {
                 let repeated = self.advance(lsn, "MESSAGE");
-                // Such a message stands alone, so it is complete at once.
+                // A non-transactional message has no Begin or Commit around it. It must not inherit the metadata of the
+                // last transaction, and the offset moves past it at once.
                 if !is_transactional {
                     self.source.time_us = now_us();
                     self.source.xid = None;
                     self.source.origin = None;
                     self.complete(lsn);
                 }
-                // Signals never become records. One for another connector's slot is ignored.
+                // A message with this prefix is a signal, and never becomes a record. One for another connector's slot
+                // is ignored. Any database user can write a message, so `of_message` accepts it only while a session of
+                // the connector's own user waits for its delivery. Other messages are filtered by their prefix.
                 if let Some(slot) = prefix.strip_prefix(signals::MESSAGE_PREFIX) {
                     let settings = &self.capture.settings;
                     let catalog = &self.capture.catalog;
@@ -270,6 +291,7 @@ impl<'a> Stream<'a> {
         self.source.time_us = time_us;
         self.source.xid = Some(xid.into());
         self.source.origin = None;
+        // This sets the event's position, and Debezium's `sequence`, which also has the last commit.
         self.source.locate(self.last_commit, lsn);
         self.current = Some(Partial { xid, lsn, count: 0, kind: "BEGIN" });
         self.processed = self.processed.filter(|processed| processed.xid == xid);
@@ -360,6 +382,7 @@ impl<'a> Stream<'a> {
         let was_renamed = self.tables.get(&relation.oid).is_some_and(|known| {
             known.as_ref().is_none_or(|(old, _)| (&old.schema, &old.name) != (&relation.schema, &relation.name))
         });
+        // This compares the table with its last known definition in the catalog, and reports a rename or other DDL.
         self.capture.check_relation(&relation, &definition, was_renamed).await?;
         if let Some((effect, message)) = identified.doubt {
             let table = format!("{}.{}", relation.schema, relation.name);
@@ -411,7 +434,8 @@ impl<'a> Stream<'a> {
         Ok(())
     }
 
-    /// Finds a label that was added and renamed between two fingerprints. `definition` is from the catalog.
+    /// Whether a cell has an enum label that `definition`, which is from the catalog, lacks. Such a label was added and
+    /// renamed between two of the periodic checks of the catalog.
     fn has_renamed_label(definition: &Definition, cells: &[Cell]) -> bool {
         let mut pairs = definition.columns.iter().zip(cells);
         pairs.any(|(column, cell)| {

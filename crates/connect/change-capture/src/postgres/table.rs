@@ -37,7 +37,7 @@ struct Conversion {
     mask: Option<Mask>,
     /// The declared length of a string.
     length: usize,
-    /// The value of a null, which a required column has in an old row.
+    /// What a null becomes. A required column, which can be null in an old row, gets its default or its type's zero.
     absent: Value,
     /// The value of an unchanged TOAST value, if the schema can hold one.
     placeholder: Option<Value>,
@@ -76,7 +76,9 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// Builds the schemas of the key and the row. `ids` has the renames of the table's columns, if there were any.
+    /// Builds the schemas of the key, the row and the envelope, which is Debezium's change event around the rows.
+    /// `definition` is the table as the database describes it. `ids` has the renames of its columns, if there were any.
+    /// `schemas` supplies the envelope's fields that all tables share.
     pub(super) fn new(
         definition: Definition,
         ids: Option<&ColumnIds>,
@@ -93,8 +95,9 @@ impl Table {
             |index: usize, mask| Conversion::new(index, &names[index], &definition.columns[index], mask, settings);
 
         let mut row: Vec<Conversion> = Vec::new();
-        // A column's rule is the name by which the lists and masks select it. That can be an earlier name, or the name
-        // in a partition's root.
+        // The lists are `column.include.list` and `column.exclude.list`, and a mask replaces, hashes or truncates a
+        // column's values. A column's rule is the `SCHEMA.TABLE.COLUMN` with which these are matched. That can be an
+        // earlier name, or the name in a table of which this one is a partition.
         let rule = |column: &Column| {
             let Definition { schema, name, ancestors, .. } = &definition;
             selection.rule_name(schema, name, ancestors, &column.name, ids, config.warnings())
@@ -111,8 +114,9 @@ impl Table {
             }
         }
 
-        // Keys do not get this parameter, because their bytes decide the partition and what compaction removes.
-        // Sinks find it in the row's field of the same name, or read `VARBIT_HEADER`.
+        // A schema parameter tells sinks that a field is `varbit(n)`, so that they do not pad it like `bit(n)`. Keys do
+        // not get it, because their bytes decide the partition and what compaction removes. For a key's field, sinks
+        // find it in the row's field of the same name, or read `VARBIT_HEADER`.
         for Conversion { field, .. } in row.iter_mut().filter(|conversion| conversion.looks_like_fixed_bits()) {
             field.schema = field.schema.clone().with_parameter("__debezium.source.column.type", "VARBIT");
         }
@@ -136,8 +140,8 @@ impl Table {
                 format!("the key of {id} has a column of an unknown type; set `include.unknown.datatypes=true`");
             return Err(Error::fatal(message));
         }
-        // The table's own key can expose an excluded or masked column. That is a warning, or with `auto.repair` an
-        // error.
+        // The table's own key can expose an excluded or masked column, which gets a warning. With `auto.repair`, it is
+        // an error, because the connector may then start a snapshot by itself, and so publish all the column's values.
         for Conversion { index, field, .. } in key.iter().filter(|_| configured.is_empty()) {
             selection.check_key(&names[*index], &rules[*index], &field.schema, config)?;
         }
@@ -154,6 +158,7 @@ impl Table {
         let varbit_header =
             (!varbits.is_empty()).then(|| text_header(VARBIT_HEADER, serde_json::json!(varbits).to_string()));
 
+        // The old row of an update or delete has only the columns of the table's replica identity.
         let has_old_key = key_columns.iter().all(|index| definition.columns[*index].is_identity);
         if !has_old_key {
             settings.warn(&id, "identity", NO_OLD_KEY);
@@ -235,11 +240,12 @@ impl Table {
         self.has_old_key
     }
 
+    /// Warns once for each `kind` of problem of this table.
     pub(super) fn warn(&self, kind: &str, message: &str) {
         self.settings.warn(&self.id, kind, message);
     }
 
-    /// Stores a warning that the table's copies differ from it, until a snapshot repairs them.
+    /// Stores a warning that the copies of this table in sinks differ from it, until a snapshot repairs them.
     pub(super) fn copy_differs(&self, kind: &str, message: &str) {
         self.settings.copy_differs(&self.id, kind, Some(&self.id), message);
     }
@@ -291,6 +297,7 @@ impl Table {
                     }
                     None => self.report(conversion, UNAVAILABLE, is_strict).map(|()| conversion.absent.clone())?,
                 },
+                // After a `failed` error the worker restarts the task. After a `fatal` one, only a user does.
                 None => return Err(Error::failed(format!("a row of {} has fewer columns than the table", self.id))),
             };
             values.push(match &conversion.mask {
@@ -380,6 +387,7 @@ impl Conversion {
         // unlimited.
         let length = usize::try_from(column.modifier - 4).ok().filter(|_| has_length).unwrap_or(usize::MAX);
         if let Some(mask) = &mask {
+            // This adds the schema parameter that marks the column as masked or truncated.
             schema = mask.describe(schema, length);
         }
 

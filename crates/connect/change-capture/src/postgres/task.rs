@@ -36,6 +36,7 @@ impl PostgresTask {
     /// Decides how to start, and spawns the capture, which reads the database, and its background jobs.
     pub(super) async fn start(context: TaskContext) -> Result<PostgresTask> {
         let mut settings = Settings::load(&context.connector).await?;
+        // The catalog is a shared connection for queries about the database's tables and slots.
         let catalog = Catalog::connect(&settings.endpoint).await?;
         // The text of a money value has as many digits after the point as the server's locale gives it.
         settings.modes.server_money_digits = catalog.value("SELECT scale(1::money::numeric)").await?;
@@ -49,17 +50,20 @@ impl PostgresTask {
         } else {
             plan(&settings, &catalog, &*host, &mut details).await?
         };
+        // The other starts, a snapshot alone and one with nothing left to do, stream no changes and so need no
+        // replication slot.
         let has_slot = matches!(start, Start::NewSlot(_) | Start::Continue(..));
 
         let (stored, confirmed) = watch::channel(Lsn::default());
         let (sender, batches) = mpsc::channel(1);
-        // The channel must close when the capture ends.
+        // The monitor gets a weak sender, because the channel must close when the capture ends.
         let failures = sender.downgrade();
         let mut background = JoinSet::new();
         let mut capture =
             Capture::new(settings.clone(), catalog.clone(), host.clone(), confirmed, sender, context.is_transactional)?;
         capture.details = details;
         if !context.is_trial {
+            // This is the offset that an earlier run has stored, if there is one.
             capture.previous = host.offset(&offset::partition(settings.prefix())).await?;
         }
 
@@ -71,20 +75,25 @@ impl PostgresTask {
                 *capture.queue_mut() = Queue::resume(&previous, &settings.config)?;
             }
             if let (Some(previous), Start::Continue(..)) = (&capture.previous, &start) {
+                // The position of the last streamed commit serves to detect a restore of the database.
                 capture.last_commit =
                     previous.get(incarnation::COMMIT_KEY).and_then(serde_json::Value::as_u64).map(Lsn);
-                // The capture may add tables to the publication. Without fingerprints, it cannot tell that they were missing.
+                // An offset stores fingerprints of the table definitions under this key. Without them, the capture
+                // would add missing tables to the publication and not notice that they were missing, so they are
+                // reported here.
                 if !previous.contains_key(drift::OFFSET_KEY) {
                     watcher.check_published(&catalog.tables().await?).await?;
                 }
             }
-            // There is a position only if signals from Kafka are enabled.
+            // Signals, such as a request for an incremental snapshot, can come from a Kafka topic. `position` is where
+            // to read it from, and there is none if that channel is disabled.
             if let Some(position) = topic::start(&context.connector, capture.queue().topic.clone()) {
                 let (sender, signals) = mpsc::channel(1);
                 capture.queue_mut().topic = Some(position.clone());
                 capture.signals = Some(signals);
                 background.spawn(topic::read(context.connector, host.clone(), position, sender));
             }
+            // `drift` uses what the watcher sends to find DDL that changes rows without change events.
             background.spawn(watcher.run(capture.drift.sender()));
             background.spawn(monitor(settings.clone(), catalog.clone(), host.clone(), failures));
         }

@@ -31,6 +31,7 @@ pub(super) enum SqlType {
 pub(super) struct Modes {
     decimal: String,
     time: String,
+    /// How `binary.handling.mode` represents bytes.
     pub binary: Binary,
     is_interval_text: bool,
     is_hstore_map: bool,
@@ -75,8 +76,11 @@ pub(super) enum Codec {
     Float64,
     Text,
     Bytea(Binary),
+    /// A type without a mapping, with `include.unknown.datatypes`. The bytes of its text become the value.
     Unknown(Binary),
-    Bits { is_varying: bool },
+    Bits {
+        is_varying: bool,
+    },
     Numeric(Numeric),
     Temporal(Temporal),
     Shape(Shape),
@@ -106,13 +110,14 @@ pub(super) fn map(sql: &SqlType, modifier: i32, modes: &Modes) -> Option<(Codec,
     }
 }
 
-/// The codec and schema of a base or range type, or `None` if it has no mapping. `semantic` gives a schema one of
-/// Debezium's names.
+/// The codec and schema of a base or range type, or `None` if it has no mapping. `modifier` is the type's parameter,
+/// such as the declared length of a bit string. `semantic` names a schema `io.debezium.NAME`.
 fn map_named(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Schema)> {
     let text = |name| (Codec::Text, semantic(Type::String, name));
     let vector = |codec, kind, name| (Codec::Vector(Box::new(codec)), semantic(Type::Array(Schema::of(kind)), name));
     Some(match name {
         "bool" => (Codec::Boolean, Schema::of(Type::Boolean)),
+        // As in Debezium, a single bit is a boolean.
         "bit" | "varbit" if modifier == 1 => (Codec::Boolean, Schema::of(Type::Boolean)),
         "bit" | "varbit" => {
             // A negative modifier means that the column has no declared length.
@@ -137,11 +142,14 @@ fn map_named(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Schema)
         "ltree" => text("data.Ltree"),
         "tsvector" => text("data.Tsvector"),
         "bytea" => (Codec::Bytea(modes.binary), modes.binary.schema()),
+        // An hstore is a map of strings whose values may be null. Unless `hstore.handling.mode` is `map`, it becomes
+        // JSON.
         "hstore" if modes.is_hstore_map => {
             let string = Schema::of(Type::String);
             (Codec::Hstore, Schema::of(Type::Map(string.clone(), string.with_optional(true))))
         }
         "hstore" => (Codec::Hstore, semantic(Type::String, "data.Json")),
+        // The three vector types are those of the extension pgvector.
         "vector" => vector(Codec::Float64, Type::Float64, "data.DoubleVector"),
         "halfvec" => vector(Codec::Float32, Type::Float32, "data.FloatVector"),
         "sparsevec" => (Codec::SparseVector, collections::sparse_vector_schema()),
@@ -241,8 +249,7 @@ impl Codec {
     }
 }
 
-/// Little-endian, without trailing zero bytes.
-/// Converts a string of `0` and `1`.
+/// Converts a string of `0` and `1` to a little-endian number without trailing zero bytes.
 fn bits(text: &str) -> Value {
     let byte = |digits: &[u8]| digits.iter().fold(0, |byte, digit| byte << 1 | digit & 1);
     Value::Bytes(text.trim_start_matches('0').as_bytes().rchunks(8).map(byte).collect())

@@ -55,8 +55,9 @@ impl Visibility {
     }
 }
 
-/// Waits until the catalog shows the DDL that a streamed transaction may have run on a table. Returns false if the commit
-/// waits for this connector, as its synchronous standby.
+/// Waits until the catalog shows the DDL that the streamed transaction `xid` may have run on the table with this OID.
+/// Returns false if the commit waits for this connector, as its synchronous standby. Waiting would then be a deadlock,
+/// so the caller continues with a definition that may be out of date.
 pub(super) async fn wait_for_ddl(catalog: &Catalog, settings: &Settings, table: u32, xid: u32) -> Result<bool> {
     // DDL keeps this lock until its transaction is visible.
     let is_locked = format!(

@@ -45,6 +45,7 @@ pub(super) struct Wire {
 impl Wire {
     pub(super) async fn connect(endpoint: &Endpoint, purpose: Purpose) -> Result<Wire> {
         let start = |socket| async move { Wire::start(socket, endpoint, purpose).await.map_err(ConnectError::new) };
+        // `open` runs `start` on a new socket, and tries that with and without TLS as the TLS mode allows.
         let mut wire = endpoint.open(start).await?;
         wire.query(SESSION).await?;
         Ok(wire)
@@ -74,10 +75,11 @@ impl Wire {
         Ok(wire)
     }
 
+    /// Responds to the server's request for a password, with the method that the server has chosen.
     async fn authenticate(&mut self, endpoint: &Endpoint) -> Result<()> {
         let (method, mut data) = self.challenge().await?;
         let password = match &endpoint.password {
-            // AuthenticationOk: the server needs no password.
+            // AuthenticationOk: the server needs no password, as with the methods `trust` and `cert`.
             _ if method == 0 => return Ok(()),
             Some(password) => password.as_bytes(),
             None => return Err(Error::failed("the server requires a password; set `database.password`")),
@@ -90,10 +92,15 @@ impl Wire {
                 self.writer.send(|out| frontend::password_message(hash.as_bytes(), out)).await?;
             }
             10 => {
+                // The client always chooses SCRAM-SHA-256 without channel binding, so it ignores the list of mechanisms
+                // in `data`.
                 let mut scram = ScramSha256::new(password, ChannelBinding::unsupported());
                 self.writer.send(|out| frontend::sasl_initial_response(SCRAM_SHA_256, scram.message(), out)).await?;
+                // The server's first message has its nonce, the salt and the iteration count, from which the client
+                // computes its proof.
                 scram.update(&self.challenge().await?.1).wire()?;
                 self.writer.send(|out| frontend::sasl_response(scram.message(), out)).await?;
+                // The server's last message proves that it has the credential too.
                 scram.finish(&self.challenge().await?.1).wire()?;
             }
             _ => return Err(Error::failed("the authentication method is not supported; use scram-sha-256 or cert")),
@@ -122,7 +129,8 @@ impl Wire {
         }
     }
 
-    /// Sends a statement that responds with CopyData messages, and waits for the `response` that precedes them.
+    /// Sends a statement whose data the caller reads itself. It waits for the message of the type `response` that
+    /// precedes the data, such as CopyOutResponse (`H`) or RowDescription (`T`).
     pub(super) async fn start_copy(&mut self, sql: &str, response: u8) -> Result<()> {
         self.writer.send(|out| frontend::query(sql, out)).await?;
         self.reader.skip_to(response).await.map(drop)

@@ -29,8 +29,8 @@ impl Binary {
 }
 
 impl Converter for Binary {
-    /// Bytes are returned without a copy, and other values are appended to `out`. `Step::Done` says that the converter
-    /// needs no request to a registry.
+    /// Bytes are returned without a copy, and other values are appended to `out`. The result is always `Step::Done`,
+    /// because this converter never has to fetch a schema first.
     fn encode<'a>(
         &mut self,
         _topic: &str,

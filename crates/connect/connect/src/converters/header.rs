@@ -93,6 +93,7 @@ impl Display for AsItem<'_> {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         match self.0 {
             Value::String(text) => write!(out, "\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")),
+            // Bytes are displayed as base64.
             Value::Bytes(_) => write!(out, "\"{}\"", self.0),
             value => AsText(value).fmt(out),
         }
@@ -205,6 +206,7 @@ impl Parser<'_> {
     }
 
     /// Reads a number as the smallest type that prints the same digits.
+    /// Returns `None` if the text is no number or exceeds `MAX_DIGITS`.
     fn number(&mut self) -> Option<Value> {
         let length = self.rest.bytes().take_while(|byte| byte.is_ascii_digit() || b"+-.eE".contains(byte)).count();
         let (text, rest) = self.rest.split_at(length);
@@ -224,7 +226,8 @@ impl Parser<'_> {
         }
 
         let (single, double): (f32, f64) = (text.parse().ok()?, text.parse().ok()?);
-        // A float is used only if Java's text for it has the same digits. Otherwise the number stays a decimal.
+        // A float is used only if Java's text for it has the same digits. Otherwise the number stays a decimal, as does
+        // one with the scale 0, which here is an integer beyond 64 bits.
         let is_double = keeps_digits_with(text.trim_start_matches('+'), double, connect_api::java_float);
         Some(match decimal.scale() != 0 && is_double {
             true if single.to_string() == double.to_string() => Value::Float32(single),

@@ -28,7 +28,8 @@ pub(super) fn keys() -> Vec<Key> {
     ]
 }
 
-/// Builds the converter. `schema.content` counts only with `schemas.enable`.
+/// Builds the converter, which is the same for keys and values (`_role`). `schema.content` counts only with
+/// `schemas.enable`.
 pub(super) fn new(config: &Config, _role: Role) -> Built<dyn Converter> {
     let fixed_schema = match config.get("schema.content").filter(|_| config.flag("schemas.enable")) {
         Some(text) => {
@@ -47,16 +48,19 @@ pub(super) fn new(config: &Config, _role: Role) -> Built<dyn Converter> {
         parsed: ParsedSchemas::new(config.count("schemas.cache.size")),
         last: None,
     };
-    // The wrapper warns of changed values, and names the setting that keeps nulls.
+    // The wrapper warns of values that the conversion changes. If a null is replaced by its default, the warning
+    // suggests `replace.null.with.default=false`.
     Ok(super::losses::reporting(config, Some(("replace.null.with.default", false)), converter))
 }
 
 struct JsonConverter {
     has_schemas: bool,
     options: Options,
+    /// The schema from `schema.content`. With it, records are read as plain payloads, without an envelope.
     fixed_schema: Option<Schema>,
     /// The text of the schemas that were written.
     written: SchemaCache<Vec<u8>>,
+    /// The schemas that were read, by their text.
     parsed: ParsedSchemas,
     /// The schema of the last envelope that was read, with its text.
     last: Option<(Bytes, Option<Schema>)>,
@@ -105,6 +109,7 @@ impl JsonConverter {
                  the same for key.converter",
             ));
         };
+        // The cache returns its own copy of the schema's text, and the parsed schema.
         let schema = self.last.insert(self.parsed.get(schema)?).1.clone();
         self.read_payload(schema.as_ref(), payload)
     }
@@ -138,6 +143,8 @@ impl Converter for JsonConverter {
             true => self.write_envelope(data, out)?,
             false => json::write_payload(out, data.schema.as_ref(), &data.value, self.options)?,
         }
+        // `Written` means that the result is in `out`. This converter never has to fetch a schema, so it is always
+        // `Done`.
         Ok(Step::Done(Encoded::Written))
     }
 

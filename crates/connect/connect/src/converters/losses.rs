@@ -7,7 +7,8 @@ use bytes::Bytes;
 use connect_api::{Config, Converter, Data, Encoded, RawHeader, Result, Step, Value, Warnings};
 use formats::data::{Loss, Losses};
 
-/// The converter, with a warning for the first change of each kind. `null_setting` keeps nulls that have a default.
+/// The converter, with a warning for the first change of each kind. `null_setting` is the setting that keeps the
+/// converter from replacing a null by its field's default, if there is one.
 pub(super) fn reporting(
     config: &Config,
     null_setting: Option<Setting>,
@@ -17,7 +18,7 @@ pub(super) fn reporting(
     Box::new(Reporting { inner, null_setting, warnings, reported: Losses::default(), differing: HashSet::new() })
 }
 
-/// The worker merges the differences of further topics anyway.
+/// Further topics get no check. The worker merges a connector's differences of one kind well below this number.
 const MAX_DIFFERING_TOPICS: usize = 1024;
 
 /// A key, and the value that avoids a change.
@@ -36,6 +37,7 @@ struct Reporting<C> {
 impl<C> Reporting<C> {
     /// Runs a conversion, and warns of each new kind of change. Also returns whether a default has replaced a null.
     fn convert<T>(&mut self, topic: &str, convert: impl FnOnce(&mut C) -> Result<T>) -> Result<(T, bool)> {
+        // `Losses::of` runs the closure, and collects the kinds of changes that it has noted.
         let (result, losses) = Losses::of(|| convert(&mut self.inner));
         let converted = result?;
         let has_replaced_null = !losses.is_empty() && losses.clone().any(|loss| matches!(loss, Loss::NullToDefault));
@@ -46,10 +48,11 @@ impl<C> Reporting<C> {
         Ok((converted, has_replaced_null))
     }
 
-    /// Stores a difference if the null was in a captured row. The nulls in the old row of a delete are not real values.
-    /// A captured row comes from change capture. A difference is a stored warning that a copy differs from its source.
+    /// Called after the converter has replaced a null in `data` by a default. If that was in a row from change capture,
+    /// it reports that copies differ from the source table. The worker stores that warning until a user dismisses it.
     #[cold]
     fn check_captured_row(&mut self, topic: &str, data: &Data, headers: &[RawHeader]) {
+        // The warning names a setting as its remedy, so a converter without one gets none.
         let Some((key, value)) = self.null_setting else { return };
         if self.differing.contains(topic) || self.differing.len() >= MAX_DIFFERING_TOPICS {
             return;
@@ -63,6 +66,7 @@ impl<C> Reporting<C> {
             .and_then(|schema| schema.name.as_deref())
             .is_some_and(|name| name.ends_with(".Envelope"));
         let is_flattened = || headers.iter().any(|header| header.key.starts_with(b"__debezium."));
+        // Only the new row counts. The nulls in the old row of a delete are not real values.
         let row = if is_envelope { data.value.get("after") } else { is_flattened().then_some(&data.value) };
         let Some(Value::Struct(row)) = row else { return };
         let mut fields = row.schema.fields().iter().zip(&row.values);
@@ -76,7 +80,8 @@ impl<C> Reporting<C> {
              converters of this connector and of its sinks, and take a snapshot of the table",
             field.name
         );
-        // `None` names no table, because a snapshot alone does not repair the copy.
+        // The first argument identifies the warning. The second would be the table whose snapshot repairs the copy, but
+        // here a snapshot alone does not.
         self.warnings.copy_differs(&format!("{topic} (null)"), None, message);
     }
 

@@ -13,11 +13,15 @@ use crate::plugins::Plugins;
 
 /// Adds the built-in converters.
 pub(crate) fn register(plugins: &mut Plugins) {
+    // A configuration names a converter by Kafka's Java class or by the short alias. `keys` are the configuration keys
+    // that it accepts.
     let describe =
         |class: &str, alias, keys| Description::new(&format!("org.apache.kafka.connect.{class}"), &[alias], keys);
     plugins.add_converter(describe("json.JsonConverter", "json", json::keys()), json::new);
     plugins.add_converter(describe("storage.StringConverter", "string", string::keys()), string::new);
     plugins.add_header_converter(describe("storage.SimpleHeaderConverter", "simple", Vec::new()), header::new);
+    // These are Confluent's Schema Registry converters for Avro, Protobuf and JSON Schema. In a trial, such as
+    // `vltava connect try`, they would register no schemas, and write the schema id 0 instead.
     let is_trial = false;
     registry::register(plugins, is_trial);
     for (class, alias, kind) in [
@@ -29,6 +33,8 @@ pub(crate) fn register(plugins: &mut Plugins) {
         ("converters.FloatConverter", "float", Type::Float32),
         ("converters.DoubleConverter", "double", Type::Float64),
     ] {
+        // The factory ignores its arguments, the configuration and the role (key, value or header), because these
+        // converters have no keys and work alike in each role.
         plugins.add_converter(describe(class, alias, Vec::new()), move |_, _| Ok(binary::new(kind.clone())));
     }
 }

@@ -36,6 +36,7 @@ pub(super) fn new(config: &Config, _role: Role) -> Built<dyn Converter> {
 #[derive(Clone, Copy, PartialEq)]
 enum Encoding {
     Utf8,
+    /// Each character is one byte, and `max` is the highest one that the character set has.
     SingleByte {
         max: u8,
     },

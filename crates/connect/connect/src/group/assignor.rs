@@ -44,10 +44,11 @@ impl Assignor {
         Assignor { max_delay, ..Assignor::default() }
     }
 
-    /// Divides `jobs` among `members`. `now` is a monotonic time.
+    /// Divides `jobs`, which are all connectors and tasks that should run, among `members`. Each member has reported
+    /// its URL, and in `owned` the jobs that it runs. `now` is a monotonic time.
     pub(super) fn assign(&mut self, now: Duration, members: &[Metadata], jobs: &BTreeSet<Job>) -> Round {
-        // All workers of the last round count as lost at first. Those that are members again, whose wait is over or
-        // whose jobs were all deleted are then removed.
+        // All workers of the last round are added to `waiting`. A worker then stays there only if it is not a member,
+        // its wait is not over, and at least one of its jobs still exists.
         for (url, lost) in std::mem::take(&mut self.previous) {
             self.waiting.insert(url, (lost, now + self.max_delay));
         }
@@ -67,7 +68,8 @@ impl Assignor {
         // `free` is left with the jobs that no member runs. Those of a lost worker are not assigned during its wait.
         free.retain(|job| self.waiting.values().all(|(lost, _)| !lost.contains(job)));
 
-        // Revoked jobs do not become free in this round, because their workers must stop them first.
+        // Connectors are balanced first, and then tasks. Revoked jobs do not become free in this round, because their
+        // workers must stop them first.
         for is_task in [false, true] {
             let of_kind = |job: &&Job| job.task.is_some() == is_task;
             let mut loads: Vec<Vec<&Job>> =
@@ -101,6 +103,7 @@ fn revoke_excess(loads: &mut [Vec<&Job>], free: usize, changes: &mut [Change]) {
         let quota = total / workers + usize::from(rank < total % workers);
         let load = &mut loads[worker];
         // Keep the first job of each connector, then the second, and so on, which spreads every connector.
+        // The load is in the order of a `BTreeSet`, so the jobs of one connector are adjacent.
         let by_connector = load.chunk_by(|left, right| left.connector == right.connector);
         let mut ranked: Vec<(usize, &Job)> = by_connector.flat_map(|jobs| jobs.iter().copied().enumerate()).collect();
         ranked.sort();

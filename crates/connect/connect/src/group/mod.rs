@@ -67,6 +67,7 @@ pub(crate) struct Member {
 impl Member {
     pub(crate) fn new(herder: Arc<Herder>) -> Result<Member, vltava_client::ConfigError> {
         let link = CoordinatorLink::new(herder.config.client.clone(), herder.config.group())?;
+        // This makes the worker's metrics include the traffic to the coordinator.
         herder.config.tasks.clients.add(ClientKind::Member, link.traffic());
         Ok(Member {
             group: link.classic_member(
@@ -126,7 +127,7 @@ impl Member {
         *self.assignor.lock() = Assignor::new(self.herder.config.max_rebalance_delay());
     }
 
-    /// Returns the reason when the session is lost.
+    /// Sends heartbeats until the session has expired or the coordinator has removed this member. Returns the reason.
     async fn send_heartbeats(&self) -> String {
         let config = &self.herder.config;
         let mut problem = "the coordinator does not respond".to_owned();
@@ -148,12 +149,15 @@ impl Member {
                     // The session counts from the request, so a delayed response must not postpone the next request.
                     delay = delay.saturating_sub(sent.elapsed());
                 }
-                // The generation also ends while the response to this worker's own JoinGroup is under way.
+                // The generation has ended, but the coordinator still knows this member, so the session continues.
+                // `ended` makes `stay` return and the worker join again. `IllegalGeneration` also arrives while the
+                // response to this worker's own JoinGroup is under way.
                 Ok(Err(MemberError::Rebalance | MemberError::Lost(ErrorCode::IllegalGeneration))) => {
                     self.ended.send_replace(Some(generation));
                     self.confirm(sent);
                 }
                 Ok(Err(error @ MemberError::Lost(_))) => return error.to_string(),
+                // The heartbeat is retried soon. `problem` becomes the reason if the session expires first.
                 Ok(Err(error)) => {
                     problem = error.to_string();
                     delay = delay.min(RETRY_DELAY);
@@ -195,6 +199,7 @@ impl Member {
                         GroupError::Member(MemberError::Rejected(_)) => self.raiser.raise_now(self.stalled(&reason)),
                         _ => self.raiser.raise(self.stalled(&reason)),
                     }
+                    // `report` records the reason, and logs it only if it is new.
                     self.herder.health.send_if_modified(|health| health.report(reason));
                     sleep(backoff.next_delay(Random::system().next_u64())).await;
                 }
@@ -230,6 +235,7 @@ impl Member {
         let revoked = assignment.revoked.len();
         tracing::info!(generation, leader = assignment.leader_url, added, revoked, "joined the workers' group");
         let leader = if is_leader { Leader::Here } else { Leader::At(assignment.leader_url.clone()) };
+        // This marks the worker as healthy, and publishes the generation and the leader.
         herder.complete_rebalance(generation, leader);
         self.raiser.clear();
         herder.jobs.start(herder, &assignment.added);
@@ -276,6 +282,8 @@ impl Member {
     fn report_unassigned(&self, jobs: &BTreeSet<Job>) {
         let mut conditions = Vec::new();
         for (url, job) in self.assignor.lock().waiting() {
+            // A job without a task number is a connector. A task that is not in `jobs` has been deleted while it
+            // waited.
             let Some(task) = job.task.filter(|_| jobs.contains(job)) else { continue };
             let cause = format!("it waits for the lost worker {url}, for up to scheduled.rebalance.max.delay.ms");
             conditions.push(TASK_STALLED.because(cause).connector(&job.connector).task(task as i32));
@@ -285,7 +293,8 @@ impl Member {
 
     /// Returns when there is a reason to join again.
     async fn stay(&self, generation: i32, assignment: &Assignment) {
-        // After a revocation, the next round gives the stopped jobs to other workers.
+        // After a revocation, the next round gives the stopped jobs to other workers. A mismatch means that the leader
+        // could not read the config topic as far as a member has.
         if assignment.is_config_mismatch || !assignment.revoked.is_empty() {
             return;
         }

@@ -17,7 +17,7 @@ pub(super) struct Metadata {
     pub(super) url: String,
     /// How far it has read the config topic.
     pub(super) config_offset: i64,
-    /// What it runs.
+    /// The jobs that it runs. A job is a connector or one of its tasks.
     pub(super) owned: BTreeSet<Job>,
 }
 
@@ -26,8 +26,10 @@ pub(super) struct Metadata {
 pub(super) struct Assignment {
     /// The leader could not read the config topic as far as a member has. All workers join again.
     pub(super) is_config_mismatch: bool,
+    /// The leader's member id.
     pub(super) leader: String,
     pub(super) leader_url: String,
+    /// The offset of the config topic on which this assignment is based.
     pub(super) config_offset: i64,
     pub(super) added: BTreeSet<Job>,
     pub(super) revoked: BTreeSet<Job>,
@@ -100,6 +102,8 @@ fn get_string(bytes: &mut &[u8]) -> Option<String> {
     String::from_utf8(bytes.split_off(..length)?.to_vec()).ok()
 }
 
+/// Writes an array of connectors, each with its name and the array of its task numbers. A job without a task number is
+/// the connector itself.
 fn put_jobs(out: &mut Vec<u8>, jobs: &BTreeSet<Job>) {
     let mut by_connector: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for job in jobs {

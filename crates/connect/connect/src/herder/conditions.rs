@@ -1,7 +1,7 @@
 //! Puts conditions into statuses, so that every worker can show them, and raises the stored differences.
 //!
 //! A condition is a problem that the cluster's health reports while it lasts. A difference is a stored reason why a
-//! connector's copy may differ from its source.
+//! connector's copy of the data, such as a sink's table, may differ from its source.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -22,14 +22,16 @@ impl Herder {
         Differences::of(&self.environment.offsets, connector)
     }
 
-    /// The worker that runs a connector raises its differences, also while it is stopped.
-    /// Each second, this also copies the other conditions of this worker's jobs into their statuses.
+    /// Each second, raises the differences of this worker's connectors, even of stopped ones, and copies the other
+    /// conditions of its jobs into their statuses. A job is a connector, or with `task` one of its tasks.
     pub(crate) async fn keep_conditions_published(&self) -> Infallible {
         let conditions = &self.environment.conditions;
         let raiser = conditions.raiser();
         loop {
             tokio::time::sleep(INTERVAL).await;
+            // `owned` returns the jobs that this worker runs or is still stopping.
             let connectors = self.jobs.owned().into_iter().filter(|job| job.task.is_none());
+            // `set` also clears the conditions of the differences that have ended.
             raiser.set(connectors.flat_map(|job| self.difference_conditions(&job.connector)));
             let mut by_job: BTreeMap<Job, Vec<Value>> = BTreeMap::new();
             // Differences are left out, because every worker reads them from the offset store.
@@ -39,13 +41,14 @@ impl Herder {
                     by_job.entry(job).or_default().push(json!(active));
                 }
             }
+            // This replaces all earlier conditions, so a job that is not in the map has none afterwards.
             self.statuses.set_conditions(by_job);
         }
     }
 
     /// What a connector's status shows beyond its stored conditions: its differences, and this worker's own conditions.
     pub(crate) fn further_conditions(&self, connector: &str, of_worker: &[Active]) -> Vec<Active> {
-        // `describe` takes the name of the reporting process and its node id, which a worker lacks.
+        // `describe` takes the name of the reporting process, its node id, which a worker lacks, and the start time.
         let reporter = self.environment.conditions.reporter();
         let differences = self.difference_conditions(connector).into_iter();
         let differences =

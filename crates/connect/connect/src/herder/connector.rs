@@ -1,4 +1,7 @@
 //! Runs a connector: generates its task configurations, and keeps the stored ones equal to them.
+//!
+//! The *herder* runs this worker's jobs. A *job* is a connector or one of its tasks, and here always the connector.
+//! A *condition* is a problem that the cluster's health reports while it lasts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +49,7 @@ pub(super) async fn run(herder: &Arc<Herder>, job: &Job, stop: &CancellationToke
             if let (Some(stored), Some((_, target))) = (stored, started_version) {
                 supervise(herder, job, &stored.config, target, !stored.tasks.is_empty()).await;
             }
+            // A deleted connector has nothing to run. Only the other branches of the `select!` end this wait.
             std::future::pending().await
         };
         let is_outdated = |state: &ConfigState| {
@@ -76,21 +80,25 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
         TargetState::Stopped => state::STOPPED,
     };
 
+    // The catalog has the worker's plug-ins. If it lacks the class, that is only a label here, and `generate` fails.
     let class = herder.catalog.connector(config).map(|connector| connector.description().class);
     let class = class.as_deref().unwrap_or("unknown");
     herder.environment.metrics.start_connector(&job.connector, class, herder.catalog.type_name(config));
     let mut status = TaskStatus::default();
+    // These warnings are about keys that are unknown, have no effect, or will probably make a task fail.
     for (key, warning) in herder.catalog.key_warnings(config).await {
         tracing::warn!(connector = job.connector, key, warning, "check the connector's configuration");
         status.add_warning(&key, &warning);
     }
 
     if target == TargetState::Stopped {
-        // The status lists no tasks from now on, so only the connector's state can show that they still run.
+        // A stopped connector's status lists no tasks. So STOPPED is reported only after they have ended, or after a
+        // time limit.
         herder.wait_for_end_of_tasks(&job.connector).await;
     }
     // A stopped connector has no tasks, and a paused one gets its first tasks when it is resumed.
     if target == TargetState::Stopped || (target == TargetState::Paused && !has_tasks) {
+        // `report` publishes the connector's status.
         herder.report(job, healthy_state, &status);
         return keep_stored(herder, &job.connector, &[]).await;
     }
@@ -98,11 +106,13 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
     let key_warnings = status.details.clone();
     let mut retry = herder.environment.conditions.retry(Backoff::new(MIN_BACKOFF, MAX_BACKOFF));
     loop {
-        // `generate` adds the values of config providers to `secrets`, so that they are masked in messages too.
+        // `secrets` has the passwords in `config`, which `scrub` masks in messages. `generate` adds the values of
+        // config providers to it.
         let mut secrets = herder.catalog.masker(config).secrets(config);
         let generating = timeout(GENERATE_TIMEOUT, catch_panic(generate(herder, job, config, &mut secrets)));
         match generating.await.unwrap_or_else(|_| Err(Error::failed("timed out while dividing the work into tasks"))) {
             Ok(Generated { tasks, refresh_interval, warnings }) => {
+                // The warnings of the previous generation are replaced. Those about the keys stay.
                 status.details.clone_from(&key_warnings);
                 for (key, warning) in warnings {
                     status.add_warning(&key, &secrets.scrub(&warning));
@@ -112,7 +122,8 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
                 retry.succeeded();
                 herder.report(job, healthy_state, &status);
                 submit(herder, &job.connector, &tasks).await;
-                // The timeout is the normal end of this wait: the loop then generates the tasks again.
+                // The timeout is the normal end of this wait: the loop then generates the tasks again. Without a
+                // refresh interval, it never does.
                 let _ = timeout(refresh_interval.unwrap_or(Duration::MAX), keep_stored(herder, &job.connector, &tasks))
                     .await;
             }
@@ -123,8 +134,8 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
                 let cause = cause::summary("it cannot divide its work into tasks", &trace);
                 let failed = CONNECTOR_FAILED.because(cause).connector(&job.connector);
                 status.trace = Some(trace);
-                // Both calls raise the condition and return the back-off. `passing` announces it only after a grace
-                // period.
+                // Both calls raise the condition `failed` and return the back-off. `lasting` announces it at once, and
+                // `passing` only if no attempt succeeds within a grace period.
                 let delay = if restarts { retry.passing(failed) } else { retry.lasting(failed) };
                 status.next_restart_ms = restarts.then(|| herder.clock.now_ms() + delay.as_millis() as i64);
                 herder.report(job, state::FAILED, &status);

@@ -1,4 +1,5 @@
-//! The connectors and tasks that are assigned to this worker. Each has a tokio task that follows the config store.
+//! The connectors and tasks that are assigned to this worker. Each is a *job*, with a tokio task that follows the
+//! config store. The `Herder` has the state that the worker's jobs share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,9 +12,11 @@ use crate::job::Job;
 
 #[derive(Clone, Default)]
 struct Runner {
+    /// Requests a graceful stop, in which a task commits its offsets.
     stop: CancellationToken,
-    /// Ends the graceful part of a stop.
+    /// Ends the graceful part of a stop. Only a task has one, so a connector does not watch this token.
     abort: CancellationToken,
+    /// Cancelled when the job has ended.
     stopped: CancellationToken,
 }
 
@@ -27,7 +30,7 @@ impl Jobs {
         self.0.lock().keys().cloned().collect()
     }
 
-    /// Starts those of `jobs` that do not run yet.
+    /// Starts those of `jobs` that this worker does not own yet. A job that is still stopping is skipped too.
     pub(crate) fn start(&self, herder: &Arc<Herder>, jobs: &BTreeSet<Job>) {
         for job in jobs - &self.owned() {
             let runner = Runner::default();
@@ -36,6 +39,7 @@ impl Jobs {
             herder.spawn(async move {
                 // The guard cancels `stopped` however this task ends, which is what `Jobs::stop` waits for.
                 let _stopped = runner.stopped.drop_guard();
+                // A job without a task number is the connector itself.
                 match job.task {
                     Some(number) => task::run(&shared, &job, number, &runner.stop, &runner.abort).await,
                     None => connector::run(&shared, &job, &runner.stop).await,

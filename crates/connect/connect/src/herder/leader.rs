@@ -33,7 +33,7 @@ const LIST_OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) enum Existing {
     Reject,
     Replace,
-    /// Replaces only the configuration with this offset.
+    /// Replaces the configuration only if it has this version, which is its offset in the config topic.
     ReplaceVersion(i64),
 }
 
@@ -82,6 +82,7 @@ impl Herder {
     }
 
     /// Locks a connector, and waits for the writes in progress. Those of other connectors can continue afterwards.
+    /// The lock delays the connector's start, deletion and new tasks while its offsets change or its tasks are fenced.
     async fn reserve(&self, name: &str) -> ApiResult<OwnedMutexGuard<()>> {
         let lock = self.locks.lock(name).await;
         drop(self.lead().await?);
@@ -114,7 +115,7 @@ impl Herder {
     }
 
     /// Validates and stores a configuration. Returns whether the connector is new.
-    /// `origin` is the author of the request, for the cluster's history.
+    /// `origin` is the author of the request, for the cluster's history of changes (its audit log).
     pub(crate) async fn put_connector(
         &self,
         origin: &Origin,
@@ -134,26 +135,29 @@ impl Herder {
         };
 
         self.check_is_leader().await?;
-        // The validation replaces masked secrets with the stored ones. It may be slow, so it runs without the permit,
-        // and `check` is repeated afterwards.
+        // The REST API shows secrets masked, and a client may send such a mask back. The validation replaces it with
+        // the stored secret. It may be slow, so it runs before `lead` takes the permit to write, and `check` is
+        // repeated afterwards.
         self.catalog.validate(&mut config, &check()?.unwrap_or_default()).await?.into_result()?;
 
         let _permit = self.lead().await?;
         let stored = check()?;
-        // An operator that compares its configuration with the masked one sends it again and again.
+        // A Kubernetes operator that compares its configuration with the masked one sends it again and again, and each
+        // write would restart the connector. So an unchanged configuration is written only if the connector has failed.
         if stored.as_deref() == Some(&config) && !self.has_failed(&Job::connector(&name)) {
             return Ok(false);
         }
 
         self.check_resource_is_free(&name, &config, stored.as_deref()).await?;
-        // Only a new connector gets a target state. Without `initial_state`, a state that is left over under its name
-        // is reset. The state is written first, so that the connector never runs in another one.
+        // The target state is started, paused or stopped, and only a new connector gets one here. Without
+        // `initial_state`, a state that the config topic still has under this name is reset to the default, started.
+        // The state is written first, so that the connector never runs in another one.
         let is_left_over = self.configs.read(|state| state.target(&name)) != TargetState::Started;
         let target = initial_state.or(is_left_over.then_some(TargetState::Started)).filter(|_| stored.is_none());
 
         let before = stored.clone().unwrap_or_default();
         let mut change = changes::of_config(origin, &self.catalog, &name, &before, &config);
-        // `None`: a new connector had no target state before.
+        // The history also gets the initial state of a new connector. `None` is its state before.
         changes::set_target(&mut change, None, initial_state.filter(|_| stored.is_none()));
         let mut records = Vec::from_iter(target.map(|target| ConfigRecord::Target(name.clone(), Some(target))));
         records.push(ConfigRecord::Connector(name.clone(), Some(config)));
@@ -198,6 +202,7 @@ impl Herder {
         let records = vec![ConfigRecord::Connector(name.into(), None), ConfigRecord::Target(name.into(), None)];
         let change = changes::of_config(origin, &self.catalog, name, &config, &Properties::new());
         self.write_change(records, change).await?;
+        // This empties the list of the topics that the connector has used, which the status topic holds.
         self.statuses.reset_topics(name);
         tracing::info!(connector = name, "deleted a connector");
 
@@ -287,6 +292,7 @@ impl Herder {
         let _permit = self.lead().await?;
         // Another leader may have stored new tasks meanwhile.
         check_version()?;
+        // This record says that the earlier producers are fenced, and that `count` tasks may start.
         self.write(vec![ConfigRecord::TaskCount(name.into(), count)]).await
     }
 
@@ -383,6 +389,7 @@ impl Herder {
 
     /// Writes a session key if there is none, or if it has expired.
     /// Workers sign their requests to the leader with this key.
+    /// It also runs during a rebalance, so it cannot use `lead`, which waits for the end of one.
     pub(crate) async fn renew_session_key(&self) -> connect_api::Result<()> {
         let now = self.clock.now_ms();
         // A time to live of 0 means that the key never expires.

@@ -74,7 +74,9 @@ impl Health {
 pub(crate) enum Leader {
     /// The group is rebalancing, or this worker is not in it.
     Unknown,
+    /// This worker is the leader.
     Here,
+    /// Another worker is the leader, with its REST API at this URL.
     At(String),
 }
 
@@ -101,7 +103,7 @@ pub(crate) struct Herder {
     generation: AtomicI32,
     /// Has one permit, so that the leader checks and writes for one request at a time.
     writes: Semaphore,
-    /// Delay a connector's start, deletion and new tasks while its offsets change or its tasks are fenced.
+    /// They delay a connector's start, deletion and new tasks while its offsets change or its tasks are fenced.
     locks: locks::ConnectorLocks,
     /// Aborts all that the herder has spawned.
     killed: CancellationToken,
@@ -119,13 +121,19 @@ impl Herder {
         self.leader.send_replace(leader);
     }
 
-    /// A job's status as the status topic has it. The generation lets a worker recognize the late write of a job's
-    /// former worker.
+    /// A job's status as the status topic has it. `state` is the name to report, such as RUNNING. It is separate from
+    /// `status`, because a connector's state and RESTARTING do not come from a running task.
     fn status(&self, state: &str, status: &TaskStatus) -> Value {
+        // As in Apache Kafka, a worker's id is its host and port.
         let worker_id = self.url.split_once("://").map_or("", |(_, address)| address);
+        // The trace is the error with which the job has failed.
         let trace = status.trace.as_deref().map(|trace| &trace[..trace.floor_char_boundary(MAX_TRACE_BYTES)]);
+        // A worker that reads another worker's status for its own job, with a lower generation, recognizes the late
+        // write of the job's former worker and writes its own status again.
         let generation = self.generation.load(Ordering::Relaxed);
         let mut value = json!({"state": state, "trace": trace, "worker_id": worker_id, "generation": generation, "version": VERSION});
+        // These fields are optional: the automatic restarts after failures, the time of the next one, and the details
+        // that the job has set, such as warnings.
         if status.restarts > 0 {
             value["restart_count"] = status.restarts.into();
         }

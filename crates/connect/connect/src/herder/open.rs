@@ -1,4 +1,4 @@
-//! Opens the stores and makes the herder.
+//! Opens the stores and creates the herder, which manages a worker's connectors and tasks, as in Kafka Connect.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,6 +60,7 @@ pub(crate) async fn open_with_retries(setup: &Setup, probe: &mut Probe) -> Resul
                 require_no_super_user(&setup.config).await?;
                 has_checked_identity = true;
             }
+            // `standby` returns a condition if the cluster is a standby, and `None` otherwise.
             Ok((cluster, probe.standby().await?))
         };
 
@@ -87,6 +88,7 @@ pub(crate) async fn open_with_retries(setup: &Setup, probe: &mut Probe) -> Resul
                 // period.
                 let delay =
                     if error.kind == ErrorKind::Retriable { retry.passing(stalled) } else { retry.lasting(stalled) };
+                // `report` records the problem, and logs it and returns true only if it is new.
                 setup.health.send_if_modified(|health| health.report(error.message));
                 sleep(delay).await;
             }
@@ -98,6 +100,7 @@ pub(crate) async fn open_with_retries(setup: &Setup, probe: &mut Probe) -> Resul
 /// Fails if one of the worker's certificates belongs to a super user, whose rights the worker would lend to its
 /// callers.
 async fn require_no_super_user(config: &WorkerConfig) -> Result<()> {
+    // `expansion` has the client settings of each certificate with which the worker connects to its cluster.
     config.expansion.check_privileges().await.map_err(|error| match error {
         PrivilegeError::SuperUser(_) => Error::fatal(error),
         PrivilegeError::Unknown(..) => Error::retriable(error),
@@ -109,6 +112,7 @@ async fn open(setup: &Setup, probe: &mut Probe, cluster: ClusterDescription) -> 
     let Setup { config, catalog, conditions, .. } = setup;
     let log_settings = |key_prefix: &'static str| {
         let properties: Properties = config.values.properties().clone();
+        // This is the topic as it would be created in a cluster with this number of brokers.
         let topic = config.topic(key_prefix, cluster.nodes.len());
         let single_partition = key_prefix == "config.storage";
         let conditions = conditions.clone();
@@ -122,14 +126,16 @@ async fn open(setup: &Setup, probe: &mut Probe, cluster: ClusterDescription) -> 
             clients: config.tasks.clients.clone(),
         }
     };
-    // A loss is a restore or a failover that may have lost records, and the signal changes with each one.
-    // A loss that comes while the stores are read must still look new afterwards.
+    // The loss signal is a value that changes with each restore or failover of the cluster that may have lost records.
+    // The worker compares it later to notice such a loss. It is read before the stores, so that a loss during their
+    // reading is noticed too.
     let earlier_signal = probe.loss_signal(&cluster).await;
     let mut settings = config.tasks.clone();
     let (configs, statuses, offsets) = if config.mode == Mode::Standalone {
         let offsets = OffsetStore::in_file(config.values.text("offset.storage.file.filename").into()).await;
         (ConfigStore::in_memory(), StatusStore::default(), offsets.map_err(Error::fatal)?)
     } else {
+        // A source connector that names an offsets topic of its own gets one with these settings.
         settings.offset_topic = config.topic("offset.storage", cluster.nodes.len());
         tokio::try_join!(
             ConfigStore::in_topic(log_settings("config.storage"), config.leader_transactional_id()),
@@ -137,7 +143,7 @@ async fn open(setup: &Setup, probe: &mut Probe, cluster: ClusterDescription) -> 
             OffsetStore::in_topic(log_settings("offset.storage")),
         )?
     };
-    // At the first start, the config topic exists only now.
+    // The signal comes from the config topic's configs. At the first start, opening the store has created that topic.
     let loss_signal = match earlier_signal {
         Ok(signal) => signal,
         Err(_) => probe.loss_signal(&cluster).await?,

@@ -88,6 +88,7 @@ impl Herder {
             }
             Internal::Fence => self.fence_zombies(name).await,
             Internal::Declare(body) => {
+                // `from_file` names the worker's connector file as the origin in the history of changes.
                 self.put_connector(&changes::from_file(), NewConnector::parse(body)?, Existing::Replace).await.map(drop)
             }
         }
@@ -126,6 +127,7 @@ impl Peers {
     }
 
     /// Sends a request to the leader, and returns the status, the headers and the body of any response.
+    /// `leader` is the base URL of the REST API of the worker that leads the Connect group.
     pub(crate) async fn send(
         &self,
         method: Method,
@@ -135,8 +137,8 @@ impl Peers {
         body: Bytes,
     ) -> ApiResult<(StatusCode, HeaderMap, Bytes)> {
         let failed = |cause: http_client::Error| {
-            // A request that was not sent is safe to repeat, which 409 tells the client. Any other may have taken
-            // effect.
+            // A request that was not sent is safe to repeat. It gets 409, the status with which Connect requests a
+            // retry during a rebalance. Any other may have taken effect.
             let is_unsent = matches!(&cause, http_client::Error::Request(error) if error.is_connect());
             let status = if is_unsent { StatusCode::CONFLICT } else { StatusCode::INTERNAL_SERVER_ERROR };
             let remedy =

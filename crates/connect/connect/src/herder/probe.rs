@@ -68,8 +68,8 @@ impl Probe {
         cluster.map_err(|error| error.context("cannot connect or authenticate to the cluster at `bootstrap.servers`"))
     }
 
-    /// A condition is a problem that the cluster's health reports.
-    /// The condition of a standby, if a mirror maintains any of the internal topics.
+    /// The condition of a standby, if a mirror maintains any of the internal topics. A condition is a problem that the
+    /// cluster's health reports.
     pub async fn standby(&mut self) -> Result<Option<Condition>> {
         for topic in self.topics.clone() {
             if let Some(Mirror { name: mirror, state, .. }) = self.mirror_of(&topic).await? {
@@ -93,6 +93,7 @@ impl Probe {
         if self.unsupported_until.is_some_and(|until| Instant::now() < until) {
             return Ok(None);
         }
+        // The action `owner` returns the mirror that maintains the named topic.
         let request = MirrorRequest { action: "owner".into(), name: topic.into(), ..Default::default() };
         let error = match health::mirrors::request(&self.admin, &request).await {
             Ok(response) => return Ok(response.mirrors.into_iter().next()),
@@ -115,6 +116,7 @@ impl Probe {
     /// A value that changes with each restore or failover that may have lost records of this worker's connectors.
     /// The config topic must exist. A failure is never taken for "no loss".
     pub async fn loss_signal(&mut self, cluster: &ClusterDescription) -> Result<LossSignal> {
+        // Without the config topic's loss ids, each change of the cluster id counts as a loss.
         let by_cluster = LossSignal::ClusterId(cluster.cluster_id.clone());
         // A standalone worker has no internal topics.
         let Some(topic) = self.topics.first() else { return Ok(by_cluster) };
@@ -137,6 +139,7 @@ impl Probe {
                 if own_loss_id == loss_id || (value(FORMER_IDS).is_none() && self.may_have_mirrored_state().await?) {
                     return Ok(LossSignal::LossId(Some(loss_id)));
                 } else if own_loss_id == NO_LOSS {
+                    // Only unrelated topics have failed over. That concerns only a source that is new in this cluster.
                     return Ok(LossSignal::OtherTopics { loss_id, cluster_id: cluster.cluster_id.clone() });
                 }
                 // Unrelated topics have failed over since the last loss of the config topic.
@@ -169,11 +172,14 @@ impl Probe {
         Ok(false)
     }
 
-    /// Reports a cluster or an internal topic that is gone, which an idle worker would not notice.
-    /// Tasks start with `signal`, which is kept up to date as long as the running ones may continue.
-    /// Returns when the cluster has had a loss or has become a standby.
+    /// Returns when the cluster has become a standby or has had a loss: a restore or a failover that may have lost
+    /// records. Until then it reports an unreachable cluster or a missing internal topic, which an idle worker would
+    /// not notice.
+    ///
+    /// `signal` identifies the last loss, and each source task reads it when it starts.
     pub async fn until_replaced(&mut self, conditions: &Conditions, signal: &Mutex<LossSignal>) -> Replaced {
         let at_start = signal.lock().clone();
+        // A condition is a problem in the cluster's health report. Each `set` replaces those that this raiser has set.
         let raiser = conditions.raiser();
         loop {
             sleep(INTERVAL).await;
@@ -188,7 +194,9 @@ impl Probe {
             match self.loss_signal(&cluster).await {
                 // `follows` is true if there has been a loss between the two signals.
                 Ok(current) if current.follows(&at_start) => return Replaced::Loss(current),
-                // An earlier loss of the worker's own topics must still reach a source that has not started since.
+                // A failover of unrelated topics stops no task, but tasks that start later must see it. So it is stored
+                // if the worker's own topics have had no loss, which is what the guard checks. It must not replace such
+                // a loss, which must still reach a source that has not started since.
                 Ok(current @ LossSignal::OtherTopics { .. })
                     if matches!(at_start, LossSignal::LossId(None) | LossSignal::OtherTopics { .. }) =>
                 {

@@ -24,7 +24,8 @@ fn version(state: &ConfigState, job: &Job) -> Option<i64> {
     state.connectors.get(&job.connector).filter(|_| is_wanted).map(|connector| connector.tasks_version)
 }
 
-/// Runs the task until `stop`. After `abort`, it does not wait for the task to commit.
+/// Runs the task until `stop`. After `abort`, it does not wait for the task to commit. `job` identifies the task, and
+/// `number` is its index in the connector's tasks. The herder has the worker's stores of configurations and statuses.
 pub(super) async fn run(
     herder: &Arc<Herder>,
     job: &Job,
@@ -38,7 +39,8 @@ pub(super) async fn run(
     herder.environment.metrics.assigned_tasks.add(1);
 
     while !stop.is_cancelled() {
-        // `started` is the version of this run. Restart requests before the config offset `since` do not concern it.
+        // `started` identifies the configuration of this run, and is `None` if the task is deleted or stopped. `since`
+        // is how far the config topic has been read, and only later restart requests concern this run.
         let (started, since, paused, properties) = herder.configs.read(|state| {
             let properties =
                 state.connectors.get(name).and_then(|connector| connector.tasks.get(number as usize)).cloned();
@@ -49,9 +51,13 @@ pub(super) async fn run(
         let runnable = started.zip(properties.filter(|properties| !properties.contains_key(JAVA_TASK_KEY)));
         let handle = runnable.map(|(version, properties)| {
             tracing::info!(connector = name, task = number, "starting a task");
+            // These are the configuration's secret values, such as passwords, which must not appear in the task's
+            // status.
             let secrets = Mutex::new(herder.catalog.masker(&properties).secrets(&properties));
             let owner = Owner { herder: herder.clone(), job: job.clone(), version, stop: stop.clone(), secrets };
             let spec = TaskSpec { connector: name.to_owned(), task: number, properties };
+            // The task runs in the background, and reports its status to `owner`. With `paused`, it starts in the
+            // paused state.
             TaskHandle::spawn(herder.environment.clone(), spec, paused, Arc::new(owner))
         });
 
@@ -59,6 +65,8 @@ pub(super) async fn run(
         // end.
         let follow = |state: &ConfigState| {
             let stored = state.connectors.get(name);
+            // A restart request can be limited to failed jobs, so `must_restart` needs to know whether this one has
+            // failed.
             let must_restart =
                 stored.is_some_and(|connector| connector.must_restart(job.task, since, herder.has_failed(job)));
             let is_outdated = must_restart || version(state, job) != started;
@@ -79,7 +87,8 @@ pub(super) async fn run(
             if !stop.is_cancelled() && herder.configs.read(|state| version(state, job).is_some()) {
                 herder.report(job, state::RESTARTING, &TaskStatus::default());
             }
-            // Dropping the handle aborts the task.
+            // `stop` lets the task commit its offsets. `abort` drops that future with the handle, which aborts the
+            // task.
             tokio::select! {
                 biased;
                 () = handle.stop() => {}
@@ -100,6 +109,7 @@ struct Owner {
     /// The offset at which this run's configuration was committed to the config topic.
     version: i64,
     stop: CancellationToken,
+    /// The secrets in the task's configuration, which `scrub` masks in messages.
     secrets: Mutex<Secrets>,
 }
 
@@ -142,6 +152,7 @@ impl TaskOwner for Owner {
         }
     }
 
+    /// Replaces the placeholders of config providers. Their values join the secrets, even if another placeholder fails.
     async fn resolve(&self, properties: &Properties) -> Result<Properties> {
         let mut secrets = self.herder.catalog.masker(properties).secrets(properties);
         let resolved = self.herder.catalog.resolve(properties, &mut secrets).await;

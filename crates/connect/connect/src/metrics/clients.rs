@@ -63,6 +63,7 @@ impl Series {
         !self.clients.is_empty()
     }
 
+    /// Adds the connection count, and each meter's total and rate, to the metrics page.
     fn print(&self, prefix: &str, client_id: &str, page: &mut Page) {
         let labels = [("clientid", client_id)];
         let connections: u64 = self.clients.iter().map(|client| client.connections.value()).sum();
@@ -71,7 +72,8 @@ impl Series {
         for (index, (name, count)) in METERS.into_iter().enumerate() {
             let total = self.ended[index] + self.clients.iter().map(|client| count(client)).sum::<u64>();
             page.counter(&format!("{prefix}_{name}_total"), &labels, total);
-            // This is the recent increase of the total per second.
+            // `ratio` takes the current time and two counters, and divides their increases over about the last 15 to 30
+            // seconds. The second counter is the age in seconds, so the result is the total's increase per second.
             let rate = self.rates[index].ratio(age, total as f64, age.as_secs_f64());
             page.gauge(&format!("{prefix}_{name}_rate"), &labels, rate);
         }

@@ -124,6 +124,7 @@ impl Metrics {
         self.connectors.lock().remove(name);
     }
 
+    /// Prints the metrics of the worker as a whole.
     fn print_worker(&self, page: &mut Page) {
         let client = ("clientid", self.client_id.as_str());
         let connectors = self.connector_count.value() as f64;
@@ -143,9 +144,12 @@ impl Metrics {
             page.counter(&format!("kafka_connect_worker_{name}_total"), &[], count);
         }
 
+        // An `_info` gauge is always 1, and has its information in a label. With `vltava.metrics.naming=confluent`,
+        // both are renamed to `kafka_connect_app_info`, so the start time is also needed as a label.
         page.gauge("kafka_connect_version_info", &[client, ("version", env!("CARGO_PKG_VERSION"))], 1.0);
         page.gauge("kafka_connect_start_time_seconds", &[client], self.started_ms as f64 / 1_000.0);
         page.gauge("vltava_connect_start_info", &[client, ("start_time_ms", &self.started_ms.to_string())], 1.0);
+        // `total` prints a counter with a fractional value.
         if let Some(time) = runtime::Usage::now().cpu_time {
             page.total("process_cpu_seconds_total", &[], time.as_secs_f64());
         }
@@ -159,6 +163,7 @@ impl Metrics {
         if let Some(ended) = last_ended {
             page.gauge(&format!("{PREFIX}_time_since_last_rebalance_ms"), &[], ended.elapsed().as_millis() as f64);
         }
+        // This prints two gauges, with `avg` and `max` in place of the `*`.
         self.rebalance_times.print(&format!("{PREFIX}_rebalance_*_time_ms"), &[], page);
     }
 
@@ -182,6 +187,7 @@ impl Metrics {
         let mut states: BTreeMap<&str, Vec<TaskState>> = BTreeMap::new();
         for ((connector, task), metrics) in &tasks {
             if let Some(metrics) = metrics.upgrade() {
+                // A task that keeps failing is reported as failed even while an automatic restart runs it.
                 let state = metrics.reported_state();
                 states.entry(connector).or_default().push(state);
                 metrics.print(state, &[("connector", connector), ("task", &task.to_string())], page);

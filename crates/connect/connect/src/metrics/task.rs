@@ -37,7 +37,9 @@ pub(crate) struct TaskMetrics {
     /// 1 for each commit that failed, and 0 for each other.
     commit_outcomes: Window,
     pub restarts: Counter,
+    /// Failed attempts to process a record, including those that are retried.
     pub failures: Counter,
+    /// The failures that are not retried.
     pub errors: Counter,
     pub skipped: Counter,
     /// Records that a transform has dropped.
@@ -47,7 +49,7 @@ pub(crate) struct TaskMetrics {
     pub dead_letters: Counter,
     pub dead_letter_failures: Counter,
     pub last_error_ms: Gauge,
-    /// When the next work of a task with a schedule is due, or 0.
+    /// When the next work of a task with a schedule is due, in milliseconds since 1970, or 0 if none is.
     pub due_ms: Gauge,
     read_rate: Recent,
     write_rate: Recent,
@@ -131,7 +133,10 @@ impl TaskMetrics {
         self.active_counts.record(self.active.value() as f64);
     }
 
+    /// Adds the task's metrics to the Prometheus page. `state` is the result of `reported_state`, and `labels` name the
+    /// connector and the task.
     pub(super) fn print(&self, state: TaskState, labels: &[(&str, &str)], page: &mut Page) {
+        // The state is a label of a gauge whose value is always 1.
         let status = [labels, &[("status", state_name(state))]].concat();
         page.gauge("kafka_connect_connector_task_status", &status, 1.0);
         for (name, counter) in [
@@ -150,11 +155,13 @@ impl TaskMetrics {
             page.counter(name, labels, counter.value());
         }
         page.gauge("kafka_connect_task_error_last_error_timestamp", labels, self.last_error_ms.value() as f64);
-        // From the clock, so that it also grows while the task is stuck, paused or failed.
+        // The delay of a task with a schedule is computed from the clock at each scrape, so that it also grows while
+        // the task is stuck, paused or failed.
         if let due_ms @ 1.. = self.due_ms.value() {
             let behind_ms = (clock().now_ms() - due_ms).max(0);
             page.gauge("vltava_connect_task_behind_seconds", labels, behind_ms as f64 / 1_000.0);
         }
+        // A `Window` prints two gauges of its recent values, with `avg` and `max` in place of the `*`.
         self.batch_sizes.print("kafka_connect_connector_task_batch_size_*", labels, page);
         self.commit_times.print("kafka_connect_connector_task_offset_commit_*_time_ms", labels, page);
 
@@ -182,7 +189,8 @@ impl TaskMetrics {
     /// `age` is the time since these metrics were created.
     fn print_records(&self, age: Duration, labels: &[(&str, &str)], page: &mut Page) {
         let Some(is_source) = *self.is_source.lock() else { return };
-        // A meter is a total, and its recent increase per second.
+        // A meter is a total, and its recent increase per second. `ratio` takes the current time, and divides the
+        // recent increase of its second argument by that of its third.
         let mut meter = |name: &str, counter: &Counter, rate: &Recent| {
             let count = counter.value();
             page.counter(&format!("{name}_total"), labels, count);

@@ -22,7 +22,8 @@ struct Sample {
 pub(crate) struct Window(Mutex<[Option<Sample>; 2]>);
 
 impl Window {
-    /// Adds a value to the newer sample. One that has lasted for `SAMPLE_TIME` first becomes the older sample.
+    /// Adds a value to the newer sample. One that has lasted for `SAMPLE_TIME` first replaces the older sample, so the
+    /// metrics do not lose all recent values at once. `print` ignores a sample that is too old.
     pub fn record(&self, value: f64) {
         let now = Instant::now();
         let [older, newer] = &mut *self.0.lock();

@@ -65,6 +65,7 @@ pub(crate) struct Differences(ConnectorOffsets);
 
 impl Differences {
     pub fn of(store: &OffsetStore, connector: &str) -> Differences {
+        // With `None`, there is no offsets topic of the connector's own, so the entries go to the worker's store.
         Differences(ConnectorOffsets::new(&format!("{NAME_PREFIX}{connector}"), None, store.clone()))
     }
 
@@ -78,13 +79,17 @@ impl Differences {
     }
 
     /// Applies a task's updates, and writes the entries that have changed.
+    /// An event is one report of a difference by the task.
     pub async fn update(&self, updates: Updates) -> Result<()> {
-        // A removal must see the latest events. An addition need not wait for the open transactions of other sources.
+        // `refresh` reads the store to its end, which waits for the open transactions of other sources. A removal needs
+        // that, because it would miss an entry or a later event that this worker has not read yet. An addition need not
+        // wait.
         if !updates.copied.is_empty() || !updates.resolved.is_empty() {
             self.0.refresh().await?;
         }
         let before = self.all();
         let mut after = before.clone();
+        // Resolved keys are removed before the additions, so a key that is in both stays.
         after.retain(|key, _| !updates.resolved.contains(key));
         for (key, new) in updates.added {
             add(&mut after, key, new);
@@ -107,6 +112,7 @@ impl Differences {
         self.0.refresh().await?;
         let keys: Vec<String> = self.all().into_keys().filter(|known| key.is_none_or(|key| key == known)).collect();
         self.write(keys.iter().map(|key| change(key, None)).collect()).await?;
+        // This reads the removals back, so that `all` omits them when the call returns.
         self.0.refresh().await?;
         Ok(keys)
     }

@@ -1,4 +1,7 @@
 //! The offsets file of a standalone worker. Each change replaces the file atomically.
+//!
+//! The module `java` reads and writes Apache's format for it, a serialized Java `HashMap`. A `Table` has the offsets in
+//! memory, by connector and source partition.
 
 #![allow(clippy::disallowed_methods, reason = "a worker runs on the real file system only")]
 
@@ -21,7 +24,8 @@ pub(super) struct OffsetFile {
 }
 
 impl OffsetFile {
-    /// Reads the file. A missing one is created, so that a wrong path fails at the start.
+    /// Reads the file into a table. An empty file has no offsets. A missing one is created, so that a wrong path fails
+    /// at the start.
     pub async fn open(path: PathBuf) -> Result<(OffsetFile, Table)> {
         blocking(move || {
             let file = OffsetFile { path, writing: Mutex::default() };
@@ -47,7 +51,7 @@ impl OffsetFile {
         .await
     }
 
-    /// Writes the table with these entries, and then applies them to it.
+    /// Writes a copy of the table with these entries. The table itself changes only if the write succeeds.
     pub async fn store(self: &Arc<Self>, table: Arc<Mutex<Table>>, entries: Vec<Entry>) -> Result<()> {
         let file = self.clone();
         blocking(move || {

@@ -61,7 +61,7 @@ impl Table {
         self.0.values().flat_map(|stored| &stored.records).collect()
     }
 
-    /// The records that make these changes.
+    /// The keys and values of the records that make these changes. A change without an offset gives a tombstone.
     pub fn encode(&self, connector: &str, changes: &[Change]) -> Vec<Entry> {
         let mut entries = Vec::with_capacity(changes.len());
         for (partition, offset) in changes {

@@ -66,6 +66,7 @@ impl<'a> Reader<'a> {
     fn array(&mut self) -> Option<Option<&'a [u8]>> {
         match *self.rest.split_off_first()? {
             NULL => Some(None),
+            // Java writes an array that occurs again as the handle of its first occurrence.
             REFERENCE => {
                 let index = self.number()?.checked_sub(FIRST_ARRAY_HANDLE)?;
                 self.arrays.get(index).copied().map(Some)

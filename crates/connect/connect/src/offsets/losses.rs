@@ -1,7 +1,8 @@
 //! Notices that a restore or a failover may have lost records that the stored offsets have passed.
 //!
-//! Each topic of such a cluster ends at another time, and the offsets do not say which records they cover. So every source
-//! that has offsets is affected. What the worker remembers is stored like the [differences](super::differences).
+//! Each topic of such a cluster ends at another time, and the offsets do not say which records they cover. So every
+//! source that has offsets is affected. The worker stores what it remembers as the offsets of connectors that do not
+//! exist.
 
 use connect_api::{Result, SourceOffset, SourcePartition};
 
@@ -25,7 +26,8 @@ pub(crate) enum LossSignal {
 }
 
 impl LossSignal {
-    /// Whether there has been a loss since the `earlier` signal. A change of the worker's ACLs alone is none.
+    /// Whether there has been a loss since the `earlier` signal. A change to `ClusterId` from another variant is none,
+    /// because a change of the worker's ACLs alone can cause it.
     pub fn follows(&self, earlier: &LossSignal) -> bool {
         match (self, earlier) {
             (LossSignal::LossId(None) | LossSignal::OtherTopics { .. }, _)
@@ -34,7 +36,8 @@ impl LossSignal {
         }
     }
 
-    /// The id of the last loss, if there was one that concerns the source `connector` with these `offsets`.
+    /// The id of the last loss, if there was one that concerns the source `connector` with these `offsets`. A loss is a
+    /// restore or a failover that may have lost records. `store` is the worker's store of source offsets.
     pub async fn loss_id(
         &self,
         store: &OffsetStore,
@@ -44,23 +47,28 @@ impl LossSignal {
         let current_cluster = match self {
             LossSignal::LossId(id) => return Ok(id.clone()),
             LossSignal::OtherTopics { loss_id, cluster_id } => {
+                // `refresh` reads the offset stores to their ends.
                 offsets.refresh().await?;
-                // A source that has offsets, and whose topics' ids were all recorded in this cluster, has been writing
-                // here.
+                // `TopicIds` has the stored id of each topic that the source has written, with the id of the cluster in
+                // which it did. A source that has offsets, and wrote all its topics in this cluster, has lost nothing.
                 let written = TopicIds::of(store, connector).all();
                 let has_written_here = !written.is_empty() && written.values().all(|id| id.cluster == *cluster_id);
+                // A source without offsets gets the id too. The caller then adds it to `KnownLosses` without a warning,
+                // so that the loss is not reported once the source has offsets.
                 return Ok((!has_written_here || offsets.all().is_empty()).then(|| loss_id.clone()));
             }
             LossSignal::ClusterId(id) => id,
         };
 
         // Without the brokers' loss id, the worker counts the changes of the cluster id. The count in the result makes
-        // a return to an earlier cluster a new loss. `None`: the entry is in the worker's store only.
+        // a return to an earlier cluster a new loss. The last id and the count are one source offset, under the empty
+        // source partition. `None` means that this entry is in the worker's store only, not in a connector's own.
         let stored = ConnectorOffsets::new(LAST_CLUSTER, None, store.clone());
         stored.refresh().await?;
         let last = stored.get(&SourcePartition::new())?;
         let is_same = last.as_ref().is_some_and(|last| last.get("cluster_id").is_some_and(|id| id == current_cluster));
         let known_changes = last.as_ref().and_then(|last| last.get("changes")?.as_u64());
+        // The first cluster that the worker sees is no change, and so no loss.
         let changes = known_changes.map_or(0, |known| known.saturating_add(u64::from(!is_same)));
 
         // Tasks that start together write the same value.
@@ -83,6 +91,7 @@ fn partition(loss_id: &str) -> SourcePartition {
 
 impl KnownLosses {
     pub fn of(store: &OffsetStore, connector: &str) -> KnownLosses {
+        // `None`: the entries are in the worker's store only.
         KnownLosses(ConnectorOffsets::new(&format!("{NAME_PREFIX}{connector}"), None, store.clone()))
     }
 

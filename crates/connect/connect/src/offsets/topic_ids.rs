@@ -1,5 +1,5 @@
 //! The ids of a connector's topics. Only these show a source, or a sink that was stopped, that its topic was recreated.
-//! They are stored like the [differences](super::differences).
+//! They are stored as source offsets under a connector name of their own, with one source partition for each topic.
 
 use std::collections::BTreeMap;
 
@@ -27,10 +27,11 @@ fn partition(name: &str) -> SourcePartition {
 
 impl TopicIds {
     pub fn of(store: &OffsetStore, connector: &str) -> TopicIds {
+        // With `None`, they go to the worker's offsets topic, even if the connector has its own.
         TopicIds(ConnectorOffsets::new(&format!("{NAME_PREFIX}{connector}"), None, store.clone()))
     }
 
-    /// What this worker has read so far, by the topic's name.
+    /// What this worker has read so far, by the topic's name. Malformed entries are skipped.
     pub fn all(&self) -> BTreeMap<String, TopicId> {
         let entries = self.0.all().into_iter().filter_map(|(partition, offset)| {
             let offset = offset.ok()?;

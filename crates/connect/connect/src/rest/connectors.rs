@@ -93,6 +93,7 @@ pub(super) async fn patch_config(call: &Call, name: &str) -> Reply {
 }
 
 /// Lists the keys whose values differ from the stored ones. Unlike a validation, it needs no connection to a database.
+/// It compares with the unmasked values and so can confirm a guessed secret, for which Describe is not enough.
 pub(super) async fn compare(call: &Call, name: &str) -> Reply {
     let config = requests::properties(&call.json()?)?;
     let herder = call.herder().await?;
@@ -125,8 +126,8 @@ pub(super) async fn set_target(call: &Call, name: &str, target: TargetState) -> 
     empty(if target == TargetState::Stopped { StatusCode::NO_CONTENT } else { StatusCode::ACCEPTED })
 }
 
-/// Passes a signal, such as Debezium's `execute-snapshot`, to a connector. It travels through the other system, so any
-/// worker can send it.
+/// Passes a signal, a command such as Debezium's `execute-snapshot`, to a connector's tasks. It travels through the
+/// system that the connector reads, such as its database, so any worker can send it. The response has the signal's id.
 pub(super) async fn signal(call: &Call, name: &str) -> Reply {
     let body = call.json()?;
     let herder = call.herder().await?;
@@ -137,9 +138,12 @@ pub(super) async fn signal(call: &Call, name: &str) -> Reply {
     let data = body.get("data").filter(|data| !data.is_null()).cloned().unwrap_or_else(|| json!({}));
 
     let stored = herder.connector(name)?;
+    // `secrets` collects the values that `scrub` removes from error messages. `prepare` adds those of the config
+    // providers while it resolves the configuration, and looks up the connector's plug-in.
     let mut secrets = herder.catalog.masker(&stored.config).secrets(&stored.config);
     let sent = match herder.catalog.prepare(name, &stored.config, &mut secrets).await {
         Ok((connector, context)) => {
+            // Such a connector waits until its task has taken the signal, so a task that cannot take it is an error.
             if connector.signals_need_running_task(&context.config) {
                 status::require_running(&herder, name).await?;
             }

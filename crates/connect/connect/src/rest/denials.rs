@@ -20,12 +20,14 @@ pub(super) fn report(call: &Call, method: &str, path: &[&str]) {
     }
 }
 
-/// The entry for the cluster's history that describes a denied request, or `None` if the history does not record its
-/// route.
+/// The entry that describes a denied request in the cluster's history of changes, or `None` if the history does not
+/// record its route. `path` has the segments of the URL's path.
 fn attempt(call: &Call, method: &str, path: &[&str]) -> Option<Change> {
+    // The origin is the author of the request.
     let origin = call.origin();
     // Nothing has changed, so the entries have no earlier target state and no earlier offsets.
     let target = |name, target| changes::of_target(&origin, name, None, target);
+    // The empty `Secrets` masks nothing in the offsets that the caller has sent. Without a `request`, it is a reset.
     let offsets =
         |name, request: Option<&Value>| changes::of_offsets(&origin, name, &Value::Null, request, &Secrets::default());
 
@@ -36,6 +38,8 @@ fn attempt(call: &Call, method: &str, path: &[&str]) -> Option<Change> {
             of_config(call, name.trim(), &body["config"], None)
         }
         ("PUT" | "PATCH", &["connectors", name, "config"]) => {
+            // The herder has the connectors' stored configurations, and exists only while the worker's stores are open.
+            // If no stored configuration is found, the attempt counts as a creation.
             let herder = call.service.herder.borrow().clone();
             let stored = herder.and_then(|herder| herder.connector(name).ok());
             of_config(call, name, &body(call), stored.as_ref().map(|connector| &*connector.config))
@@ -67,6 +71,7 @@ fn of_config(call: &Call, name: &str, sent: &Value, stored: Option<&Properties>)
     if let Some(class) = stored.get(CLASS_KEY) {
         config.entry(CLASS_KEY.to_owned()).or_insert_with(|| class.clone());
     }
+    // `masked` hides each value that the plug-ins of either configuration declare as a secret.
     change.after = changes::masked(&call.service.catalog, &config, &stored);
     change.after.retain(|key, _| key != "name" && sent.contains_key(key));
     change

@@ -82,7 +82,8 @@ impl Levels {
         }
     }
 
-    /// Applies the levels that are written to the config topic after this call, in the order of their offsets.
+    /// Applies the levels that are written to the config topic after this call, in the order of their offsets. An
+    /// unknown level is ignored.
     async fn follow(&self, mut configs: watch::Receiver<crate::stores::config_state::ConfigState>) {
         let mut since = configs.borrow().offset;
         while configs.changed().await.is_ok() {
@@ -107,7 +108,8 @@ pub(super) async fn get(call: &Call, name: &str) -> Reply {
     ok(call.service.loggers.all().get(name).ok_or_else(|| ApiError::not_found(format!("Logger {name} not found.")))?)
 }
 
-/// Sets a level on this worker, or with `scope=cluster` on all workers through the config topic.
+/// Sets a level on this worker, and returns the names of the changed loggers. With `scope=cluster`, it sets the level
+/// on all workers through the config topic, and the response has no body.
 pub(super) async fn set(call: &Call, name: &str) -> Reply {
     let body = call.json()?;
     let levels = &call.service.loggers;
@@ -118,12 +120,16 @@ pub(super) async fn set(call: &Call, name: &str) -> Reply {
     if name.len() > MAX_NAME_BYTES || !name.chars().all(|char| char.is_ascii_alphanumeric() || "_-.:$".contains(char)) {
         return Err(ApiError::invalid("A logger is `root` or a path of modules, such as `vltava_connect::group`"));
     }
+    // The number of loggers with a level of their own is limited, because each change rebuilds the log filter from all
+    // of them.
     if !levels.loggers.has_room_for([name].into_iter()) {
         return Err(ApiError::invalid("Too many loggers have a level of their own; set the level of a common parent"));
     }
     if !call.query.get("scope").is_some_and(|scope| scope.eq_ignore_ascii_case("cluster")) {
         return ok(&levels.set(name, level).into());
     }
+    // A standalone worker is the whole cluster. In a distributed one, the herder writes the level to the config topic.
+    // That worker also sets its own level below, without waiting to read the record back.
     if call.service.config.mode == Mode::Distributed {
         call.herder().await?.set_cluster_logger(name, level.name()).await?;
     }

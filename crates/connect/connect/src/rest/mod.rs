@@ -49,7 +49,9 @@ impl Service {
         herder: watch::Receiver<Option<Arc<Herder>>>,
     ) -> Service {
         let loggers = Arc::new(loggers::Levels::new(config.loggers.clone()));
+        // This task applies the log levels that are set for all workers.
         tokio::spawn(loggers.clone().follow_cluster(herder.clone()));
+        // The reporter sends changes to the cluster's history in the background.
         let reporter = Arc::new(Reporter::start("Connect", config.client.clone()));
         Service { config, catalog, health, herder, loggers, reporter }
     }
@@ -145,8 +147,8 @@ async fn respond(service: Arc<Service>, routes: Routes, request: Request) -> Rep
     let method = request.method().clone();
     let uri = request.uri().clone();
     let headers = request.headers().clone();
-    // These routes need no authenticated caller: `/health` is public, and workers sign their requests with the session
-    // key.
+    // These routes need no authenticated caller. `/health` is public. The others are for requests between workers,
+    // which are signed with the session key, a secret that the workers share through the config topic.
     match (method.as_str(), &path[..]) {
         ("GET" | "HEAD", ["health"]) => {
             let (code, status, message) = service.health();
@@ -156,7 +158,10 @@ async fn respond(service: Arc<Service>, routes: Routes, request: Request) -> Rep
         | ("PUT", ["connectors", name, action @ ("fence" | "declare")]) => {
             let herder = service.herder().await?;
             let body = Body::from_request(request, &()).await?;
+            // `verify` checks that a worker of this group has signed the request.
             herder.verify(uri.path(), &headers, body.bytes())?;
+            // A worker asks the leader to store task configurations, to create or replace a connector that the worker's
+            // connector file declares, or to fence the producers of the previous tasks.
             let request = match *action {
                 "tasks" => Internal::Tasks(body.json()?),
                 "declare" => Internal::Declare(body.json()?),
@@ -169,11 +174,13 @@ async fn respond(service: Arc<Service>, routes: Routes, request: Request) -> Rep
     }
 
     let (mut parts, body) = request.into_parts();
+    // This fails unless the request is authenticated. `Call::handle` checks the route's permission.
     let caller = Caller::from_request_parts(&mut parts, &()).await?;
     let body = Body::from_request(Request::from_parts(parts, body), &()).await?;
     let query = Query::parse(uri.query().unwrap_or_default());
     let call = Call { service, caller, method, uri, headers, query, body };
-    // A write continues when its client disconnects, so that it does not stop halfway.
+    // A write continues when its client disconnects, so that it does not stop halfway. The timeout in `serve` cannot
+    // cancel the spawned task, so that has its own.
     let handling = tokio::spawn(timeout(REQUEST_TIMEOUT, async move { call.handle(&segments).await }));
     let handled = handling.await.map_err(|_| ApiError::internal("Internal error; see the worker's log"))?;
     handled.map_err(|_| ApiError::internal("Request timed out"))?
@@ -235,6 +242,7 @@ impl Call {
 
     /// The author of the request, for the cluster's history. A forwarded request carries it in headers.
     fn origin(&self) -> Origin {
+        // Only workers may write the config topic, so that permission shows whether the headers come from a worker.
         let config_topic = self.service.config.topic_names().first().copied().unwrap_or_default();
         Origin::of(&self.caller, &self.headers, config_topic)
     }

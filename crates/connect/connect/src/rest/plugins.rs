@@ -19,6 +19,7 @@ const TRIAL_WAIT: Duration = Duration::from_secs(10);
 const MAX_TRIAL_RECORDS: usize = 1000;
 
 pub(super) async fn list(call: &Call) -> Reply {
+    // `connectorsOnly` is true by default, so only a given value that is not true lists the other plug-ins too.
     let shows_all = call.query.get("connectorsOnly").is_some() && !call.query.flag("connectorsOnly");
     let mut plugins = call.service.catalog.plugins.list();
     plugins.retain(|(kind, _)| shows_all || matches!(kind, PluginType::Source | PluginType::Sink));
@@ -68,7 +69,8 @@ pub(super) async fn with_warnings(call: &Call, mut body: Value, config: &Propert
     body
 }
 
-/// Runs a trial, which writes and commits nothing. The response has sample records after each stage.
+/// Runs a trial of the connector in the request, which writes and commits nothing. The response shows each sample
+/// record after each stage that it passes, such as a transform or the converters.
 pub(super) async fn try_connector(call: &Call) -> Reply {
     let records = call.query.number("records")?.unwrap_or(DEFAULT_TRIAL_RECORDS);
     if !(1..=MAX_TRIAL_RECORDS).contains(&records) {
@@ -77,10 +79,12 @@ pub(super) async fn try_connector(call: &Call) -> Reply {
     let mut config = NewConnector::parse(&call.json()?)?.config;
     let catalog = &call.service.catalog;
     let stored = stored(call, &config);
+    // `validate` puts the stored secrets in place of the masks in `config`. Any error in its report rejects the trial.
     catalog.validate(&mut config, &stored).await?.into_result()?;
 
     let mut secrets = catalog.masker(&config).secrets(&config);
-    // The trial resolves the placeholders too. Here that only collects their values, to mask them in error messages.
+    // The trial resolves the config providers' placeholders, such as `${file:…}`, by itself. This call only adds their
+    // values to `secrets`, so that `scrub` masks them in error messages.
     catalog.resolve(&config, &mut secrets).await?;
     let plugins = Plugins::clone(&catalog.plugins);
     let samples = trial::try_connector(&call.service.config, plugins, &config, records, TRIAL_WAIT).await;

@@ -36,7 +36,8 @@ impl Permission<'_> {
     }
 }
 
-/// The permission and the handler of a request. The handler does nothing until it is polled.
+/// The permission and the handler of a request, or `None` if no route has this method and these path segments. The
+/// handler does nothing until it is polled, so the caller can check the permission first.
 pub(super) fn find<'a>(
     call: &'a Call,
     method: &str,
@@ -49,14 +50,18 @@ pub(super) fn find<'a>(
     Some(match (method, path) {
         ("GET", []) => (anyone, root(call).boxed()),
         ("GET", ["metrics"]) => (observe, metrics(call).boxed()),
+        // The list has only the connectors that the caller may describe.
         ("GET", ["connectors"]) => (anyone, connectors::list(call).boxed()),
         ("POST", ["connectors"]) => (configure, connectors::create(call).boxed()),
+        // This runs the submitted configuration as a trial, which returns sample records and writes nothing.
         ("POST", ["connectors", "try"]) => (configure, plugins::try_connector(call).boxed()),
         ("PUT", &["connectors", name, "config"]) => (configure, connectors::put_config(call, name).boxed()),
         ("PATCH", &["connectors", name, "config"]) => (configure, connectors::patch_config(call, name).boxed()),
-        // It confirms a guess of a secret, so Describe on the connector is not enough.
+        // This lists the keys whose submitted values differ from the stored ones. That can confirm a guessed secret, so
+        // Describe on the connector is not enough.
         ("POST", &["connectors", name, "config", "compare"]) => (configure, connectors::compare(call, name).boxed()),
-        // A signal can contain SQL, which runs with the connector's credentials.
+        // A signal is a command to a connector, such as Debezium's `execute-snapshot`. It can contain SQL, which runs
+        // with the connector's credentials.
         ("POST", &["connectors", name, "signals"]) => (configure, connectors::signal(call, name).boxed()),
         (_, &["connectors", name, ref rest @ ..]) => {
             let (operation, handler) = of_connector(call, method, name, rest)?;
@@ -98,6 +103,7 @@ fn of_connector<'a>(
         ("PUT", ["topics", "reset"]) => (Read, status::reset_topics(call, name).boxed()),
         ("PATCH", ["offsets"]) => (Read, connectors::alter_offsets(call, name).boxed()),
         ("DELETE", ["offsets"]) => (Read, connectors::reset_offsets(call, name).boxed()),
+        // A difference is a stored report that a connector's copy differs from its source.
         ("DELETE", ["differences"]) => (Read, status::dismiss(call, name).boxed()),
         ("DELETE", []) => (Delete, connectors::delete(call, name).boxed()),
         _ => return None,
@@ -105,6 +111,8 @@ fn of_connector<'a>(
 }
 
 async fn root(call: &Call) -> Reply {
+    // The herder is the part of the worker that runs the connectors. The call fails with 503 if it does not start in
+    // time.
     ok(&json!({"version": VERSION, "commit": "vltava", "kafka_cluster_id": call.herder().await?.cluster_id}))
 }
 

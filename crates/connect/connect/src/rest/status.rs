@@ -19,7 +19,7 @@ use crate::stores::status::{CONDITIONS, state};
 const STATUS_DELAY: Duration = Duration::from_secs(3);
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A job that no worker has reported yet is UNASSIGNED.
+/// The status of a job, which is a connector or a task. One that no worker has reported yet is UNASSIGNED.
 fn of_job(herder: &Herder, job: &Job) -> Value {
     let mut status = herder.statuses.get(job).unwrap_or_else(|| json!({"state": state::UNASSIGNED, "worker_id": ""}));
     if let Some(fields) = status.as_object_mut() {
@@ -53,6 +53,7 @@ pub(super) fn of_connector(herder: &Herder, name: &str, of_worker: &[Active]) ->
     let mut connector = of_job(herder, &Job::connector(name));
     let kind = herder.catalog.type_name(&stored.config);
     let mut conditions = connector[CONDITIONS].as_array().cloned().unwrap_or_default();
+    // The further conditions are `of_worker` and those for the connector's differences.
     conditions.extend(herder.further_conditions(name, of_worker).iter().map(|active| json!(active)));
     if !conditions.is_empty() {
         connector[CONDITIONS] = conditions.into();
@@ -108,14 +109,17 @@ pub(super) async fn get_task(call: &Call, name: &str, task: &str) -> Reply {
     ok(&status.ok_or_else(|| ApiError::not_found(format!("No status found for task {name}-{task}")))?)
 }
 
-/// Restarts a connector. With `includeTasks` or `onlyFailed`, the response has its status, with RESTARTING for each
-/// affected job.
+/// Restarts a connector, and with `includeTasks` its tasks too. `onlyFailed` limits the restart to failed jobs. With
+/// either flag, the response has the connector's status, with RESTARTING for each affected job (KIP-745).
 pub(super) async fn restart(call: &Call, name: &str) -> Reply {
     let include_tasks = call.query.flag("includeTasks");
     let only_failed = call.query.flag("onlyFailed");
+    // The herder manages this worker's connectors. If another worker leads the group, the check fails with an error
+    // that makes the REST server forward the request there.
     let herder = call.herder().await?;
     herder.check_is_leader().await?;
-    // The status from before the restart shows which jobs had failed.
+    // The status from before the restart shows which jobs had failed. It omits this worker's conditions, and its
+    // error matters only if the response has a status.
     let before = of_connector(&herder, name, &[]);
     herder.restart(name, Restart { include_tasks, only_failed, task: None }).await?;
     if !include_tasks && !only_failed {

@@ -38,6 +38,8 @@ impl Topic {
     /// Writes the entries and reads them back, so that the state has them.
     async fn write(self: Arc<Topic>, entries: Vec<Entry>) -> Result<()> {
         if self.transactional_id.is_some() {
+            // `write_claimed` writes in one transaction. It drops its producer after an error, so a new claim is
+            // needed.
             self.log.write_claimed(&entries).await.inspect_err(|_| self.is_claimed.store(false, Ordering::SeqCst))?;
         } else {
             self.log.write(&entries).await?;
@@ -51,7 +53,8 @@ impl ConfigStore {
         ConfigStore { state: watch::Sender::default(), topic: None, write: Mutex::default() }
     }
 
-    /// Opens the config topic and follows it. With a `transactional_id`, the leader writes in transactions.
+    /// Opens the config topic and reads its committed records, which `apply` keeps receiving in the background. With a
+    /// `transactional_id`, the leader of the Connect cluster writes in transactions.
     pub(crate) async fn in_topic(settings: LogSettings, transactional_id: Option<String>) -> Result<ConfigStore> {
         let store = ConfigStore::in_memory();
         let state = store.state.clone();
@@ -59,7 +62,8 @@ impl ConfigStore {
             let key = String::from_utf8_lossy(record.key.as_deref().unwrap_or_default());
             match ConfigRecord::decode(&key, record.value.as_deref()) {
                 Some(decoded) => state.send_modify(|state| state.apply(record.offset, decoded)),
-                // Tombstones of other kinds of records change nothing.
+                // `decode` returns `None` for an unknown or malformed record. That includes the tombstone of anything
+                // but a connector or its target state, which is ignored without a warning.
                 None if record.value.is_none() => {}
                 None => tracing::warn!(%key, offset = record.offset, "skipping an unknown record of the config topic"),
             }

@@ -47,6 +47,7 @@ pub(crate) enum ConfigRecord {
     /// The producers of all earlier tasks are fenced, and this number of tasks may start.
     TaskCount(String, u32),
     SessionKey(SessionKey),
+    /// The name and the level of a logger, for all workers.
     Logger(String, String),
 }
 
@@ -178,8 +179,8 @@ pub(crate) struct ConfigState {
 }
 
 impl ConfigState {
-    /// Applies the record at this offset of the topic. A job is a connector or a task, and `jobs_offset` triggers a
-    /// rebalance.
+    /// Applies the record at this offset of the topic. A job is a connector or a task. A record that changes the set of
+    /// jobs advances `jobs_offset`, which makes the workers rebalance.
     pub(crate) fn apply(&mut self, offset: i64, record: ConfigRecord) {
         self.offset = offset + 1;
         match record {
@@ -191,11 +192,14 @@ impl ConfigState {
                 connector.config = Arc::new(config);
                 connector.version = offset;
             }
+            // The target state stays, because the leading worker deletes it with a separate tombstone.
             ConfigRecord::Connector(name, None) => {
                 self.connectors.remove(&name);
                 self.uncommitted.remove(&name);
                 self.jobs_offset = self.offset;
             }
+            // The configuration takes effect with the connector's next `Commit`. The job of such a record is a task, so
+            // `job.task` is set.
             ConfigRecord::Task(job, config) => {
                 self.uncommitted.entry(job.connector).or_default().extend(job.task.map(|task| (task, config)));
             }
@@ -208,12 +212,14 @@ impl ConfigState {
                 // The request is for the connector (`None`) or its one task, and with `include_tasks` for all tasks
                 // too.
                 let chosen = (0..tasks).map(Some).chain([restart.task]);
+                // Only the request's offset is stored. The worker that runs a job checks it with `must_restart`.
                 connector.restarts.extend(chosen.map(|task| ((task, restart.only_failed), offset)));
             }
             ConfigRecord::TaskCount(name, count) => {
                 self.unfenced.remove(&name);
                 self.task_counts.insert(name, count);
             }
+            // The previous key stays valid, because a worker that signs a request may not have read the new one yet.
             ConfigRecord::SessionKey(key) => self.session_keys = [Some(key), self.session_keys[0].take()],
             ConfigRecord::Logger(name, level) => drop(self.loggers.insert(name, (level, offset))),
         }

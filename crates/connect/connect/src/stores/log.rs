@@ -24,7 +24,7 @@ const CATCH_UP_INTERVAL: Duration = Duration::from_millis(5);
 const IDLE_POLL: Duration = Duration::from_secs(3600);
 /// After a failure, a poll that lasts this long without an error shows that the topic can be read again.
 const RECOVERY_POLL: Duration = Duration::from_secs(2);
-/// A start may have a long topic to read.
+/// How long opening may take before it is reported as stalled. A starting worker may have a long topic to read.
 const OPEN_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_QUEUED_READS: usize = 64;
 
@@ -255,6 +255,7 @@ async fn until_available<T, F: Future<Output = Result<T>>>(
     let mut retry = settings.conditions.retry(Backoff::constant(RETRY_DELAY));
     loop {
         let is_slow = || stalled("the topic has not been opened and read to its end yet".to_owned());
+        // `watch` does not cancel a slow attempt. It only raises the condition `is_slow` until the attempt returns.
         match stall::watch(&settings.conditions, OPEN_STALL_TIMEOUT, is_slow, attempt()).await {
             Err(error) if error.kind == ErrorKind::Retriable => {
                 // `passing` raises the condition if the failures last, and returns the delay before the next attempt.
@@ -332,6 +333,10 @@ pub(crate) async fn cleanup_policy(admin: &Admin, topic: &str) -> Option<String>
 }
 
 /// The reader: passes each record to `apply`, and completes each of the `requests` when it has reached its offsets.
+/// It runs until its `TopicLog` is dropped.
+///
+/// `retry` counts the failed polls and returns the delay after each. It also raises a *condition*, a problem that the
+/// cluster's health report shows, until `succeeded` is called.
 async fn follow(
     topic: String,
     mut consumer: Consumer,
@@ -345,7 +350,8 @@ async fn follow(
         let idle_poll = if retry.failures() > 0 { RECOVERY_POLL } else { IDLE_POLL };
         let timeout = if waiting.is_empty() { idle_poll } else { CATCH_UP_INTERVAL };
         tokio::select! {
-            // Each reader first asks the brokers for the end offsets, so reads cannot starve the poll.
+            // Each caller of `read_to` first queries the end offsets, so requests cannot starve the poll. A poll that
+            // a request cancels loses no records.
             biased;
             Some(read) = requests.recv() => waiting.push(read),
             polled = consumer.poll(timeout) => match polled {

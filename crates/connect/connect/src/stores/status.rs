@@ -198,6 +198,8 @@ impl StatusStore {
         let mut retry = conditions.retry(Backoff::constant(RETRY_DELAY));
         loop {
             self.shared.changed.notified().await;
+            // `stall::watch` awaits the flush, and raises the condition from `is_slow` if that takes longer than the
+            // timeout.
             while let Err(error) = stall::watch(conditions, KAFKA_STALL_TIMEOUT, is_slow, self.flush()).await {
                 // Both calls raise the condition and return the delay. `passing` announces it only after a grace
                 // period.
@@ -211,10 +213,12 @@ impl StatusStore {
         }
     }
 
-    /// Sends the pending writes and reads them back.
+    /// Sends the pending writes, and reads the topic to its end, so that `stored` has them. After an error they stay
+    /// pending.
     pub(crate) async fn flush(&self) -> Result<()> {
         let pending = self.shared.tables.lock().pending.clone();
         let Some(log) = self.log.as_ref().filter(|_| !pending.is_empty()) else { return Ok(()) };
+        // An entry is a record's key and value. Null becomes a tombstone.
         let entry = |(key, value): (&String, &Value)| -> Entry {
             (key.clone().into(), (!value.is_null()).then(|| value.to_string().into()))
         };
@@ -223,19 +227,22 @@ impl StatusStore {
         let mut tables = self.shared.tables.lock();
         // A key that has received another value meanwhile stays pending.
         tables.pending.retain(|key, value| pending.get(key) != Some(value));
-        // Another worker may have written one of these keys in the meantime. `apply` then queues this worker's status
-        // again.
+        // Another worker may have overwritten one of these keys. `apply` has then queued this worker's status again,
+        // but `retain` has just dropped it, because it equals the value that was sent. Applying the latest value once
+        // more restores that write.
         for key in pending.into_keys() {
             if !tables.pending.contains_key(&key) {
                 let latest = tables.stored.get(&key).cloned().unwrap_or_default();
                 tables.apply(key, latest);
             }
         }
+        // This wakes `keep_writing` for the writes that are still pending.
         self.shared.changed.notify_one();
         Ok(())
     }
 }
 
+/// The key of a job's status record. A job displays as `CONNECTOR`, or as `CONNECTOR-TASK` for a task.
 fn job_key(job: &Job) -> String {
     format!("status-{}-{job}", if job.task.is_some() { "task" } else { "connector" })
 }

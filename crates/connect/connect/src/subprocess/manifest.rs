@@ -100,16 +100,18 @@ fn parse(text: &[u8], directory: &Path) -> Result<Manifest, String> {
     })
 }
 
-/// The manifests in `directory`. The error is a message.
+/// Reads each `.json` file in `directory` as a manifest. One invalid manifest fails the whole call, and so do two
+/// with the same `class`, the name by which a connector's configuration selects one. The error is a message.
 pub(super) async fn read_all(directory: &Path) -> Result<Vec<Manifest>, String> {
     let unreadable = |error| format!("cannot read the directory {}: {error}", directory.display());
+    // The path must be absolute, because it becomes the process's working directory and the base of its program's path.
     let directory = tokio::fs::canonicalize(directory).await.map_err(unreadable)?;
     let mut entries = tokio::fs::read_dir(&directory).await.map_err(unreadable)?;
     let mut paths = Vec::new();
     while let Some(entry) = entries.next_entry().await.map_err(unreadable)? {
         paths.extend(Some(entry.path()).filter(|path| path.extension().is_some_and(|extension| extension == "json")));
     }
-    // The order of a directory's entries is arbitrary.
+    // The order of a directory's entries is arbitrary. Sorting makes the result and the first error reproducible.
     paths.sort();
 
     let mut manifests: Vec<Manifest> = Vec::new();

@@ -91,12 +91,15 @@ impl Connector for Subprocess {
     }
 
     /// Starts the process, sends it the request `start`, and checks the version of the protocol in its response.
+    /// Returns the task that passes the worker's later calls on to the process.
     async fn start(&self, context: TaskContext) -> Result<Task> {
         let mut process = Process::spawn(&self.0, &context)?;
         let ConnectorContext { name, config, .. } = &context.connector;
         // The process gets only the keys of its manifest. The others may hold the credentials of the worker's Kafka
         // clients.
         let own = self.0.description.keys.iter().filter_map(|key| config.properties().get_key_value(&key.name));
+        // `task` is the number of this task. A trial (`vltava connect try`) only shows sample records, and must change
+        // nothing in the other system.
         let request = json!({
             "op": "start",
             "protocol": PROTOCOL,
@@ -115,6 +118,8 @@ impl Connector for Subprocess {
         }
         Ok(match self.0.connector_type {
             ConnectorType::Source => Task::Source(source::new(process)),
+            // `host` is the task's interface to the worker, to which a sink reports the records that the process
+            // rejects. With `sends_schemas` from the manifest, the process also gets each record's schemas.
             ConnectorType::Sink => Task::Sink(sink::new(process, context.host, self.0.sends_schemas)),
         })
     }

@@ -126,7 +126,8 @@ impl Process {
             Ok(Ok(line)) if line.len() as u64 == MAX_LINE_BYTES => {
                 violation(format_args!("a line is longer than {MAX_LINE_BYTES} bytes; send smaller batches"))
             }
-            // A broken pipe or an incomplete line means that the process has closed its streams.
+            // A broken pipe or an incomplete line means that the process has closed its streams. `end` waits for it and
+            // kills it, so this path skips the cleanup below.
             Ok(_) => return Err(Error::failed(format!("the connector's process ended: {}", self.end().await))),
             Err(_) => Error::failed(format!(
                 "the connector's process did not respond within {} ms; it must flush standard output after each line, \

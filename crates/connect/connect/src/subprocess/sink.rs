@@ -41,7 +41,8 @@ impl Sink {
         Ok(())
     }
 
-    /// Appends a record as a JSON object. `origin` is the record as it was in Kafka, before converters and transforms.
+    /// Appends a record as a JSON object. The partition and the offset come from `origin`, which is the record as it
+    /// was in Kafka. All other members are those after the converters and transforms.
     fn write_record(&self, out: &mut Vec<u8>, SinkRecord { record, origin }: &SinkRecord) -> Result<()> {
         out.extend_from_slice(br#"{"topic":"#);
         json::write_string(out, &record.topic);
@@ -89,6 +90,8 @@ impl SinkTask for Sink {
         }
 
         request.extend_from_slice(b"]}\n");
+        // The process responds with one JSON object. An index that is not in the request breaks the protocol and fails
+        // the whole `put`.
         let response = self.process.call(&request).await?;
         for Rejection { index, error } in response.get::<Option<Vec<_>>>("rejected")?.unwrap_or_default() {
             let record = sent.get(index).ok_or_else(|| violation(format_args!("the batch has no record {index}")))?;

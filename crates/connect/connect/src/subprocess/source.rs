@@ -71,11 +71,13 @@ impl Source {
         Ok(Header { key, data: self.data(&object, "value", "value_schema")? })
     }
 
+    /// Parses one item of `records` in the process's response to `poll`.
     fn record(&mut self, text: &Bytes) -> Result<Record> {
         let object = Object::parse(text)?;
         let Value::String(topic) = plain(&object, "topic")? else {
             return Err(Error::data("a record needs a `topic`"));
         };
+        // `offset` is a record's offset in Kafka, which only a sink's records have.
         Ok(Record {
             topic,
             partition: integer(&object, "partition")?,
@@ -104,6 +106,7 @@ impl SourceTask for Source {
         self.batch += 1;
         let response = self.process.call_json(&json!({ "op": "poll", "batch": self.batch })).await?;
         let records = list(&response, "records").and_then(|list| list.iter().map(|entry| self.record(entry)).collect());
+        // `violation` reports an invalid record as a breach of the protocol, which fails the task.
         let (records, offsets): (Vec<Record>, _) = (records.map_err(violation)?, offsets(&response)?);
         let is_empty = records.is_empty() && offsets.is_empty();
         if is_empty {

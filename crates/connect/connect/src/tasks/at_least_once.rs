@@ -30,7 +30,7 @@ enum Job {
     Flush(oneshot::Sender<()>),
 }
 
-/// The loop's side. Failures arrive as [`Notice::Failed`].
+/// The handle of the task's poll loop. Failures arrive as [`Notice::Failed`].
 pub(super) struct AtLeastOnce {
     jobs: mpsc::UnboundedSender<Job>,
     /// One permit per byte.
@@ -71,6 +71,7 @@ impl AtLeastOnce {
 
     /// Takes the next batch. It waits while too many bytes are in flight.
     pub async fn add(&self, sent: Sent) {
+        // `active` is the number of unacknowledged records. `sample_active` enters it into its average and maximum.
         self.metrics.active.add(sent.count() as i64);
         self.metrics.sample_active();
         // A batch above the limit takes all permits, because it could never get more.
@@ -143,28 +144,37 @@ impl Acknowledger {
         }
     }
 
-    /// Waits for the acknowledgements of a batch, and adds its offsets to those that wait to be stored.
+    /// Waits for the acknowledgements of a batch, and adds its source offsets to those that wait to be stored. An error
+    /// fails the task.
     async fn acknowledge(&mut self, sent: Sent) -> Result<()> {
+        // This counts only the records that the producer has taken.
         let count = sent.count();
         let mut written = 0;
         let mut outcome = Ok(());
-        // For a batch with a ticket, the source learns where each record was written.
+        // For a batch with a ticket, the source learns each record's partition and offset. A position is `None` if the
+        // record was not written, or if the broker has reported no offset, as with `acks=0`.
         let mut positions = Vec::with_capacity(if sent.ticket.is_some() { sent.deliveries.len() } else { 0 });
         for (index, delivery) in sent.deliveries.into_iter().enumerate() {
             let mut position = None;
+            // A record that was dropped before it reached the producer has no delivery.
             if let Some(delivery) = delivery {
                 match delivery.await {
                     Ok(metadata) => {
                         position = delivered(&metadata);
                         written += 1;
                     }
-                    // The rest of the batch only shows whether records were written.
+                    // After the first error that fails the task, the rest of the batch is awaited only to count
+                    // `written`.
                     Err(_) if outcome.is_err() => {}
                     Err(error) => {
+                        // `originals` has the records as the task returned them, but only if the report of a rejected
+                        // one needs them. `BadRecord::Sent` stands for a record that was not kept.
                         let record = sent.originals.get(index).map_or(BadRecord::Sent, BadRecord::Polled);
+                        // `located` adds the batch's position in the source to the message.
                         let failure = located(send_failure(&error), &sent.offsets);
-                        // A bad record that is not tolerated is fatal, because each restart would write the records
-                        // before it again.
+                        // If `errors.tolerance` covers the failure, `tolerate` skips the record, and sends it to the
+                        // dead letter queue if there is one. Otherwise `without_restart` makes a bad record's error
+                        // fatal, because each restart would write the records before it again.
                         outcome = self.shared.errors.tolerate(failure, record).await.map_err(without_restart);
                     }
                 }
@@ -175,7 +185,7 @@ impl Acknowledger {
         }
 
         if outcome.is_ok() {
-            // The dead letters of this batch must be in Kafka before its offsets are stored.
+            // The records that went to the dead letter queue must be in Kafka before the batch's offsets are stored.
             outcome = self.shared.errors.flush().await;
         }
         // The offsets of this batch are not stored, so a restart writes these records again.
@@ -195,7 +205,8 @@ impl Acknowledger {
         }
 
         if std::mem::take(&mut self.is_new) && count == 0 && self.ticket.is_some() {
-            // This is the task's starting position. After a crash without it, the task would start at a later one.
+            // A first batch without records only carries the task's starting position, which is stored at once. After
+            // a crash without it, the task would start at a later position.
             self.due = Some(Instant::now());
         } else if self.due.is_none() && (self.ticket.is_some() || !self.offsets.is_empty()) {
             self.due = Some(Instant::now() + self.interval);
@@ -212,8 +223,8 @@ impl Acknowledger {
             let began = Instant::now();
             let monitor = &self.shared.control.monitor;
             let writing = async {
-                // A restart would not find the differences between the copy and its source that precede the stored
-                // offsets.
+                // The source may have reported that the copy in Kafka differs from its data. Those reports are stored
+                // first, because a restart from the new offsets would not find the differences again.
                 monitor.store_differences().await?;
                 self.shared.offsets.store.write(&changes).await
             };

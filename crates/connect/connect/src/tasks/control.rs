@@ -18,12 +18,18 @@ use crate::metrics::TaskMetrics;
 const DETAILS_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct Control {
+    /// The control plane, as this task sees it.
     pub owner: Arc<dyn TaskOwner>,
     pub metrics: Arc<TaskMetrics>,
+    /// The task's conditions for the cluster's health, and the differences that are not stored yet. A difference is a
+    /// reason why the connector's copy may differ from its source.
     pub monitor: Monitor,
+    /// Limits how often such a difference is logged.
     pub difference_log: RateLimitedLog,
+    /// Whether the control plane wants the task to run, pause or stop.
     targets: watch::Receiver<Target>,
     status: Mutex<TaskStatus>,
+    /// Wakes `report_details`.
     details_changed: Notify,
     has_records_to_repeat: AtomicBool,
 }

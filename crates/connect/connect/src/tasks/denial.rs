@@ -1,4 +1,7 @@
 //! Tells the operator which grant a denied task needs: in the task's error, and in the cause of its condition.
+//!
+//! A *grant* is the advice with the command that adds the missing ACL. A *condition* is a problem that is shown in the
+//! cluster's health.
 
 use activity::denial::Denial;
 use connect_api::Error;
@@ -61,11 +64,14 @@ fn grant(denial: &Denial, principal: Option<&str>) -> String {
 }
 
 /// Appends the grant to `error`, and leaves it in `monitor` for the condition that the task's failure raises.
+/// `client` is `producer`, `consumer` or `admin`: the task's client that was denied, whose credentials `admin` has.
 async fn with_grant(mut error: Error, denial: &Denial, client: &str, admin: &Admin, monitor: &Monitor) -> Error {
-    // The brokers report which principal the client has.
+    // The brokers report which principal the client has. Apache Kafka does not, and the command then leaves the
+    // principal for the operator to fill in.
     let principal = Box::pin(activity::principal(admin)).await;
     let grant = grant(denial, principal.as_deref());
-    // A source's dead letter queue and the source itself both explain the errors of their shared producer.
+    // A source and its dead letter queue share a producer, and both explain its errors. So the message may have the
+    // grant already.
     if !error.message.contains(&grant) {
         error.message =
             format!("{}; {grant}, or give the connector other credentials with `{client}.override.*`", error.message);

@@ -49,6 +49,7 @@ pub(super) enum BadRecord<'a> {
 pub(super) struct Attempts {
     count: u32,
     since: Option<Instant>,
+    /// The series of failures, from which the task's monitor decides that the task is stalled.
     pub stall: Stall,
 }
 
@@ -163,8 +164,10 @@ impl ErrorHandler {
         self.tolerate(failure, record).await.map(|()| Remedy::Skip)
     }
 
-    /// Counts, logs and dead-letters a bad record. It returns an error unless `errors.tolerance` covers the failure.
+    /// Counts and logs a bad record. If `errors.tolerance` covers the failure, the record is skipped, and goes to the
+    /// dead letter queue if there is one. Otherwise, or if sending it there fails, the error fails the task.
     pub async fn tolerate(&self, mut failure: Failure, record: BadRecord<'_>) -> Result<()> {
+        // `scrub` masks the task's secrets in a message, and truncates a long one.
         failure.error.message = self.control.owner.scrub(&failure.error.message);
         let metrics = &self.control.metrics;
         metrics.failures.add(1);
@@ -191,7 +194,9 @@ impl ErrorHandler {
             );
         }
 
-        // The report of the task's failure names the record's position, but none of its content.
+        // The task is about to fail. The monitor, which reports that to the cluster's health, gets the record's
+        // position but none of its content. The stage is the step that failed: a converter, a transform, the produce or
+        // `put`.
         if failure.error.kind == ErrorKind::Data && !self.tolerates {
             let position = match record {
                 BadRecord::Consumed(record) => format!("{} at offset {}", record.partition, record.offset),
@@ -224,6 +229,7 @@ impl ErrorHandler {
         // The worker samples these to notice a task that skips nearly all records.
         self.control.monitor.tolerated.lock().add(message);
         metrics.skipped.add(1);
+        // A detail is a named value in the task's status. Null removes it.
         self.control.set_detail("skipped_records", metrics.skipped.value().into());
         Ok(())
     }
@@ -388,6 +394,7 @@ impl DeadLetterQueue {
             None => {
                 let config = settings.producer_config(&start.spec, "connector-dlq-producer")?;
                 let producer = Producer::new(config).map_err(Error::fatal)?;
+                // This adds the producer's traffic to the worker's metrics.
                 settings.clients.add(ClientKind::Producer, producer.admin().traffic());
                 producer
             }

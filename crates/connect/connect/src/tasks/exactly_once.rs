@@ -58,6 +58,7 @@ pub(super) async fn producer(start: &Start, mut config: ProducerConfig) -> Resul
     owner.before_init_transactions().await?;
     if let Err(error) = producer.init_transactions().await {
         let error = transaction_error(&error);
+        // If the error is a denial of the transactional id, this adds which ACL is missing.
         return Err(super::denial::explain_transactions(error, &id, &producer.admin(), &start.control.monitor).await);
     }
     owner.after_init_transactions().await?;
@@ -118,15 +119,20 @@ impl ExactlyOnce {
         Ok(())
     }
 
-    /// Adds a batch to the open transaction, and commits if that is due.
+    /// Adds a batch to the open transaction, and commits if that is due. The producer has already taken its records,
+    /// and `sent` has their deliveries and the batch's source offsets.
     pub async fn add(&mut self, sent: Sent) -> Result<()> {
-        // An empty batch begins no transaction.
+        // The caller calls `begin` only for a batch that is not empty, so an empty one may find no transaction.
         let Some(open) = &mut self.open else { return Ok(()) };
         open.records += sent.count();
+        // The gauge `active` counts the records that are not committed yet. `sample_active` enters its value into the
+        // average and the maximum.
         self.shared.control.metrics.active.set(open.records as i64);
         self.shared.control.metrics.sample_active();
         open.offsets.add(sent.offsets);
 
+        // `commit` reports to the source where each record of a batch with a ticket was written. Beyond the limit, it
+        // reports only their number, which bounds the memory.
         if let Some(ticket) = sent.ticket {
             let count = sent.deliveries.len();
             open.tracked += count;
@@ -143,7 +149,8 @@ impl ExactlyOnce {
             // Offsets without records, such as a heartbeat's, must not leave a transaction open.
             Boundary::Connector => sent.ends_transaction || open.records == 0,
         };
-        // After a crash without its starting position, a task would start at a later one.
+        // A first batch without records carries the task's starting position. It is committed at once, because after a
+        // crash without that position, the task would start at a later one.
         let is_start = std::mem::take(&mut self.is_new) && open.records == 0 && sent.ticket.is_some();
         if is_due || is_start {
             return self.commit().await;
@@ -155,7 +162,8 @@ impl ExactlyOnce {
             open.unflushed_bytes = 0;
             self.shared.producer.flush().await;
         }
-        // This waits for the dead letters of the batch.
+        // This waits for the batch's writes to the dead letter queue, which are part of the transaction, and fails if
+        // one has failed.
         self.shared.errors.flush().await
     }
 
@@ -170,7 +178,8 @@ impl ExactlyOnce {
         metrics.active.set(0);
         metrics.sample_active();
 
-        // The source learns where the records of each batch were written, and then that all batches are stored.
+        // The source learns where the records of each batch were written, and then that all batches are stored. A
+        // record has `None` if it was dropped, or if its offset is not known.
         let last_ticket = open.tickets.last().map(|(ticket, ..)| *ticket);
         for (ticket, count, deliveries) in open.tickets {
             let mut records = Vec::with_capacity(deliveries.len());
@@ -198,7 +207,8 @@ impl ExactlyOnce {
         let unsupported = || Error::fatal("exactly-once sources need a distributed worker");
         // A standalone worker keeps its offsets in a file, which no transaction can cover.
         let (topic, entries) = store.records(&changes).ok_or_else(unsupported)?;
-        // A restart would not find the differences between the copy and its source that precede the committed offsets.
+        // This stores the differences that the task has reported between its source and the copy in Kafka. It must
+        // precede the commit, because a restart does not find those before the committed offsets again.
         self.shared.control.monitor.store_differences().await?;
         // For a connector with an offsets topic of its own, this removes deleted offsets from the worker's store, and
         // `after_primary_write` copies the new ones there.
@@ -209,6 +219,7 @@ impl ExactlyOnce {
         // This makes the task's next lookup of an offset read the store first.
         self.shared.offsets.written();
         store.after_primary_write(&changes).await;
+        // This waits for the remaining dead letters.
         self.shared.errors.flush().await
     }
 

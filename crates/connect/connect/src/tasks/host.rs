@@ -128,6 +128,7 @@ impl TaskHost for Host {
         loss_id.clone()
     }
 
+    /// The topics that have lost a source's records since the last call, because they were deleted and created again.
     fn take_recreated_topics(&self) -> Vec<RecreatedTopic> {
         let Services::Source { outputs, .. } = &self.services else { return Vec::new() };
         outputs.take_recreated()
@@ -160,10 +161,12 @@ impl TaskHost for Host {
     /// Applies `errors.tolerance` to a record that a sink cannot write. An error means that the task must fail.
     async fn reject(&self, record: &SinkRecord, error: Error) -> Result<()> {
         let Services::Sink { .. } = &self.services else { return Err(error) };
+        // `Stage::Put` attributes the error to the sink's own write, and not to a converter or a transform.
         let failure = Failure { stage: Stage::Put, class: self.errors.connector_class(), error };
         self.errors.tolerate(failure, BadRecord::Consumed(&record.origin)).await
     }
 
+    /// Counts and logs a record that the sink skips on purpose. `origin` is the record as it was read from Kafka.
     fn skip(&self, SinkRecord { origin, .. }: &SinkRecord, reason: &str) {
         self.skip_at(&format_args!("{} at offset {}", origin.partition, origin.offset), 1, reason);
     }
@@ -188,6 +191,7 @@ impl TaskHost for Host {
     /// The group's committed offset for each partition of `topic`, in the order of the partitions.
     async fn committed(&self, topic: &str) -> Result<Vec<Option<connect_api::CommittedOffset>>> {
         let Services::Sink { admin, group, .. } = &self.services else { return Ok(Vec::new()) };
+        // A topic that does not exist has no partitions.
         let count = crate::stores::log::partition_count(admin, topic).await?.unwrap_or(0);
         let partitions = Vec::from_iter((0..count).map(|number| connect_api::TopicPartition::new(topic, number)));
         let failed = |error| Error::retriable(error).context("cannot read the committed offsets");
@@ -200,7 +204,8 @@ impl TaskHost for Host {
         offsets_of(admin, group).await
     }
 
-    /// The committed offsets of the other groups whose names begin with `connect-`.
+    /// The committed offsets of the other groups whose names begin with `connect-`, as a sink's group does by default.
+    /// A database sink uses them to detect another sink that has written to the same table.
     async fn committed_by_other_sinks(&self) -> Result<Vec<(String, SinkOffsets)>> {
         let Services::Sink { admin, group, .. } = &self.services else { return Ok(Vec::new()) };
         let failed = |error| Error::retriable(error).context("cannot list the groups");
@@ -213,7 +218,8 @@ impl TaskHost for Host {
         let mut others = Vec::new();
         let names = listed.found.into_iter().map(|listing| listing.group_id);
         for name in names.filter(|name| name.starts_with("connect-") && name != group) {
-            // Describe on the cluster lists groups whose offsets the sink may not read, so a failure skips the group.
+            // With the Describe permission on the cluster, the list also has groups whose offsets the sink may not
+            // read. So a failure only skips the group.
             others.extend(offsets_of(admin, &name).await.ok().map(|offsets| (name, offsets)));
         }
         Ok(others)
@@ -238,6 +244,7 @@ impl TaskHost for Host {
         Ok(false)
     }
 
+    /// Sets the metric of when a scheduled task's next work is due, in milliseconds since 1970. It is 0 if none is due.
     fn set_due_ms(&self, due_ms: Option<i64>) {
         self.control.metrics.due_ms.set(due_ms.unwrap_or(0));
     }

@@ -20,15 +20,19 @@ impl TaskSettings {
         self.worker.contains_key(SERVERS_KEY)
     }
 
-    /// Names the override that would take a secret of the worker to an unlisted server.
+    /// Fails if an override would take a secret of the worker to an unlisted server: one that is neither the worker's
+    /// own nor listed under `SERVERS_KEY`. `client` is the connector's producer, consumer or admin client.
     pub fn check_inherited_secret(&self, client: Client, connector: &Properties) -> Result<(), ConfigError> {
+        // `effective` is what the client inherits from the worker, with the connector's `overrides` on top.
         // `with_java_names` translates librdkafka's keys, so that both spellings count.
         let overrides: Properties = with_java_names(self.overrides(client, connector)).into_iter().collect();
         let effective: Properties = with_java_names(self.client_properties(client, connector)).into_iter().collect();
+        // This is also true for a key that neither has, but the results below matter only for keys in `effective`.
         let is_overridden = |key: &str| overrides.get(key) == effective.get(key);
         // A connector that brings its own secret may send it anywhere.
         let Some(secret) = secret_key(&effective).filter(|key| !is_overridden(key)) else { return Ok(()) };
         let allowed = AllowedLogins::new(&self.worker);
+        // Only servers that the connector has overridden are checked. The others are the worker's own.
         for key in ["bootstrap.servers", "bootstrap.controllers"].into_iter().filter(|key| is_overridden(key)) {
             if let Some(server) = effective.get(key).and_then(|list| allowed.unlisted_server(list)) {
                 let prefix = format!("{}override.", client.prefix());
@@ -43,7 +47,8 @@ impl TaskSettings {
     }
 }
 
-/// The key of the secret that a client authenticates with. `AllowedLogins` checks roles and keytabs.
+/// The key of the secret that a client authenticates with. `None` without SASL, and for a `ProcessLogin`, which uses
+/// the process's own role or keytab. `AllowedLogins` checks those.
 fn secret_key(client: &Properties) -> Option<&'static str> {
     let value = |key: &str| client.get(key).map_or(String::new(), |text| text.trim().to_ascii_lowercase());
     if !value("security.protocol").starts_with("sasl_") || ProcessLogin::of(client).is_some() {

@@ -21,6 +21,7 @@ const MAX_TOPIC_NAME_LENGTH: usize = 249;
 /// The keys that all connectors of this type have, in the order in which Apache's worker lists them.
 pub(crate) fn common_keys(direction: ConnectorType) -> Vec<Key> {
     use KeyType::{Boolean, Class, Int, List, Long, Short, String};
+    // The importance is only a hint for tools that show the keys.
     let low = |name, kind, doc| Key::new(name, kind, doc).importance(Importance::Low);
     let mut keys = vec![
         Key::new("name", String, "The connector's name, which is unique among the workers.").required(),
@@ -80,6 +81,7 @@ pub(crate) fn common_keys(direction: ConnectorType) -> Vec<Key> {
             ),
         ]),
     }
+    // Unlike in Apache's worker, a source can have a dead letter queue too.
     keys.extend([
         Key::new(QUEUE_KEY, String, "The topic that gets the records which `errors.tolerance=all` skips.").default(""),
         Key::new("errors.deadletterqueue.topic.replication.factor", Short, "Its replicas, if the worker creates it.")
@@ -130,6 +132,7 @@ pub(crate) fn check_pipeline(
     match connector.connector_type() {
         ConnectorType::Sink => errors.extend(check_subscription(&config).err()),
         ConnectorType::Source => {
+            // These are the topic creation groups of `topic.creation.groups`.
             errors.extend(Group::parse_all(properties).err().unwrap_or_default());
             errors.extend(check_exactly_once(settings, connector, properties));
         }
@@ -172,6 +175,7 @@ fn check_subscription(config: &Config) -> Result<(), ConfigError> {
         (false, true) => topics.contains(&queue),
         (true, false) => {
             let pattern = Pattern::new(pattern).map_err(|why| ConfigError::new("topics.regex", why))?;
+            // `matches` fails only if the pattern exceeds the limit on backtracking.
             !queue.is_empty() && pattern.matches(queue).unwrap_or(false)
         }
     };
@@ -183,7 +187,7 @@ fn check_subscription(config: &Config) -> Result<(), ConfigError> {
 
 /// Checks that the worker and the connector support the guarantee and the transaction boundary that a source requests.
 fn check_exactly_once(settings: &TaskSettings, connector: &dyn Connector, properties: &Properties) -> Vec<ConfigError> {
-    // The errors of the connector's own keys are reported elsewhere.
+    // The errors of the connector's own keys are reported elsewhere. `config` also keeps the values of all other keys.
     let Ok(config) = Config::parse(&connector.description().keys, properties) else { return Vec::new() };
     let is = |key: &str, value: &str| config.text(key).trim().eq_ignore_ascii_case(value);
     let mut errors = Vec::new();
@@ -214,7 +218,8 @@ fn check_login(
     if settings.restricts_secrets() { settings.check_inherited_secret(client, properties) } else { Ok(()) }
 }
 
-/// Checks only the files and the logins that the effective overrides would use.
+/// Checks only the files and the logins that the overrides would use. Unlike `check_overrides`, it ignores the
+/// overrides that the policy forbids.
 pub(crate) fn check_credentials(
     settings: &TaskSettings,
     files: &dyn FileAccess,

@@ -22,16 +22,16 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const UNREACHABLE_ADVICE: &str = "check that the broker runs, and for a firewall between it and the worker";
 
-/// The stall of a task that needs partitions of these topics, if one has no leader or its leader is silent.
-/// The result is a condition, a problem for the cluster's health. `is_wanted` selects the partitions that the task
-/// needs.
+/// Returns a `TASK_STALLED` condition if a partition that the task needs has no leader, or its leader does not respond.
+/// A condition is a problem that the cluster's health reports, and `monitor` builds those of this task. `is_wanted`
+/// selects the needed partitions of `topics`. Only the first obstacle is returned.
 pub(super) async fn find_obstacle(
     admin: &Admin,
     monitor: &Monitor,
     topics: &[&TopicDescription],
     is_wanted: impl Fn(&TopicPartition) -> bool,
 ) -> Option<Condition> {
-    // One partition of each leader stands for all of them.
+    // The probe tests the broker and not the partition, so one partition for each leader is enough.
     let mut by_leader = BTreeMap::new();
     for topic in topics {
         for described in &topic.partitions {
@@ -44,11 +44,13 @@ pub(super) async fn find_obstacle(
         }
     }
 
+    // `within` returns the same client with this timeout for each call.
     let admin = admin.within(CHECK_TIMEOUT);
     let mut probes = Vec::new();
     for partition in by_leader.values() {
         probes.push(is_silent(&admin, partition.clone()));
     }
+    // The results are in the order of `by_leader`. If all leaders respond, there is no obstacle.
     let position = join_all(probes).await.into_iter().position(|is_silent| is_silent)?;
     let (leader, partition) = by_leader.into_iter().nth(position)?;
     let cause = format!("it gets no response from broker {leader}, which leads {partition}; {UNREACHABLE_ADVICE}");
@@ -58,7 +60,7 @@ pub(super) async fn find_obstacle(
 /// Whether the partition's leader cannot be reached, or does not respond to ListOffsets in time.
 async fn is_silent(admin: &Admin, partition: TopicPartition) -> bool {
     let listed = admin.list_offsets([(partition, OffsetSpec::Latest)], IsolationLevel::ReadUncommitted).await;
-    // A rejection is a response.
+    // An error code shows that the leader responds, even if the retries after it have timed out.
     listed.into_values().any(|outcome| match outcome {
         Err(AdminError::TimedOut { last, .. }) => !matches!(last.as_deref(), Some(AdminError::Refused { .. })),
         Err(AdminError::Request(_)) => true,
@@ -68,6 +70,7 @@ async fn is_silent(admin: &Admin, partition: TopicPartition) -> bool {
 
 /// Holds a condition while a sink cannot read one of its `partitions`, and never returns.
 pub(super) async fn watch_sink(admin: Admin, control: Arc<Control>, partitions: Arc<Mutex<BTreeSet<TopicPartition>>>) {
+    // The raiser keeps the condition that it was last given, and `None` clears it.
     let raiser = control.monitor.conditions.raiser();
     let mut had_obstacle = false;
     loop {

@@ -101,7 +101,7 @@ async fn missing_grant(admin: &Admin, pattern: &str) -> Option<String> {
 
     // A prefix needs no quotes, but it may start with a hyphen.
     let topics = prefixes.iter().map(|prefix| format!("--topic={prefix} ")).collect::<String>() + "--prefixed";
-    // The brokers report which principal the client has.
+    // The brokers report which principal the client has. If none does, as with Apache Kafka, a placeholder stands in.
     let principal = activity::principal(admin).await;
     let principal = shell_word(principal.as_deref().unwrap_or("PRINCIPAL"));
     Some(format!("vltava acls add --principal {principal} --operation read {topics}"))

@@ -70,8 +70,8 @@ pub(crate) struct TaskEnvironment {
     pub files: Arc<dyn FileAccess>,
     /// The worker's store of source offsets.
     pub offsets: OffsetStore,
-    /// What the running tasks have started with.
-    /// The signal changes with each restore or failover of the cluster that may have lost records.
+    /// The loss signal with which the running tasks have started. It changes with each restore or failover of the
+    /// cluster that may have lost records.
     pub loss_signal: parking_lot::Mutex<LossSignal>,
     /// From [`Metrics::new`], which takes an `observe::Registry`.
     pub metrics: Arc<Metrics>,
@@ -105,7 +105,7 @@ pub(crate) struct TaskStatus {
 }
 
 impl TaskStatus {
-    /// Adds to the detail `warnings`. Returns false if the key has a warning already.
+    /// Sets the key's message in the detail `warnings`. Returns false if it has replaced an earlier one.
     pub fn add_warning(&mut self, key: &str, message: &str) -> bool {
         let [key, message] = [key, message].map(|text| &text[..text.floor_char_boundary(MAX_WARNING_BYTES)]);
         let warnings = self.details.entry("warnings").or_insert_with(|| serde_json::Map::new().into());
@@ -129,8 +129,8 @@ pub(crate) trait TaskOwner: Send + Sync {
     /// Masks the task's secrets in a message, and truncates a long one. Traces, details and log lines pass through it.
     fn scrub(&self, message: &str) -> String;
 
-    /// For an exactly-once source, before each InitProducerId: has the previous generation of tasks fenced, and checks
-    /// that this task is current.
+    /// For an exactly-once source, before each InitProducerId: makes sure that the previous generation of tasks is
+    /// fenced, and checks that this task is current.
     async fn before_init_transactions(&self) -> Result<()>;
 
     /// For an exactly-once source, after each InitProducerId: checks again that this task is current and assigned here.
@@ -155,7 +155,8 @@ pub(crate) struct TaskHandle {
 }
 
 impl TaskHandle {
-    /// Starts a task on the current runtime. A task that is spawned paused starts its plug-in when it is resumed.
+    /// Starts a task on the current runtime. A task that is spawned paused starts its plug-in, the connector's own
+    /// code, only when it is resumed. `owner` receives its status.
     pub fn spawn(
         environment: Arc<TaskEnvironment>,
         spec: TaskSpec,
@@ -164,6 +165,7 @@ impl TaskHandle {
     ) -> TaskHandle {
         let (target, targets) = watch::channel(if paused { Target::Pause } else { Target::Run });
         let spec = Arc::new(spec);
+        // `supervise` runs the task and restarts it after failures. It follows each change of the target, until `Stop`.
         let running = tokio::spawn(restart::supervise(environment.clone(), spec.clone(), owner, targets));
         TaskHandle { target, running: AbortOnDropHandle::new(running), environment, spec }
     }

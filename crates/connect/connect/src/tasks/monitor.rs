@@ -35,7 +35,7 @@ struct Stalled {
     last: Instant,
 }
 
-/// The bad records that a task has skipped since they were last judged.
+/// The bad records that a task has skipped since the worker last sampled them to notice a task that skips nearly all.
 #[derive(Default)]
 pub(super) struct Tolerated {
     pub count: u64,
@@ -51,6 +51,7 @@ impl Tolerated {
 }
 
 pub(super) struct Monitor {
+    /// The conditions of the whole worker.
     pub conditions: Conditions,
     pub connector: String,
     pub task: u32,
@@ -58,16 +59,22 @@ pub(super) struct Monitor {
     pub missing_grant: Mutex<Option<String>>,
     /// Where the record is that has failed the task. It has none of the record's content.
     pub bad_record: Mutex<Option<String>>,
-    /// A source has begun to wait for its interruption since the last check.
+    /// Since the last check, the source has started to wait for the signal that interrupts its `poll`, so it was idle.
     pub has_waited: AtomicBool,
     pub tolerated: Mutex<Tolerated>,
     /// The topic with an offline partition that a source waits to read.
     offline_input: Mutex<Option<String>>,
+    /// Holds the condition `TASK_STALLED` while `offline_input` is set. A `Raiser` is a handle that keeps the
+    /// conditions that it has raised active.
     offline_input_raiser: Raiser,
+    /// Wakes `keep_following_stalls`.
     stall_raised: Notify,
     last_stall: Mutex<Option<Stalled>>,
+    /// The connector's stored differences, which the worker keeps in its offset store.
     differences: Differences,
+    /// The changes to `differences` that the task has reported and that are not stored yet.
     updates: Mutex<Updates>,
+    /// Wakes `keep_storing_differences`.
     updated: Notify,
     /// Held while the updates are written, so that a commit waits for a write in progress.
     storing: tokio::sync::Mutex<()>,
@@ -103,12 +110,13 @@ impl Monitor {
         kind.because(cause).connector(&self.connector).task(self.task as i32)
     }
 
-    /// The stall of a task that needs an offline partition. The value `input` makes it an effect of that outage.
+    /// The stall of a task that needs an offline partition. By the topic in `input`, the health check lists the stall
+    /// as an effect of that partition's outage.
     pub fn offline_condition(&self, topic: &str) -> Condition {
         self.condition(&TASK_STALLED, &format!("a partition of the topic {topic} has no leader")).with("input", topic)
     }
 
-    /// See [`TaskHost::set_offline_input`](connect_api::TaskHost::set_offline_input).
+    /// Marks a source as stalled on a partition of `topic` that has no leader, until it passes `None`.
     pub fn set_offline_input(&self, topic: Option<&str>) {
         *self.offline_input.lock() = topic.map(str::to_owned);
         self.offline_input_raiser.set(topic.map(|topic| self.offline_condition(topic)));
@@ -157,7 +165,7 @@ impl Monitor {
     /// Runs beside a source's `poll`. An idle source waits for `interrupt`, so a call that does not is working or
     /// hangs.
     pub async fn watch_poll(&self, interrupt: &watch::Sender<bool>) -> Infallible {
-        // The task's host has one receiver, and each wait has another.
+        // The worker always keeps one receiver for the task, so a further one shows a wait that is still in progress.
         let was_idle = || self.has_waited.swap(false, Ordering::Relaxed) || interrupt.receiver_count() > 1;
         let condition = || self.condition(&TASK_STALLED, "a poll of the other system does not return");
         stall::watch_unless_idle(&self.conditions, POLL_STALL_TIMEOUT, condition, was_idle).await
@@ -166,7 +174,7 @@ impl Monitor {
     /// Counts a failure of an operation that holds up the records. Returns whether the task is stalled.
     /// `stall` has the failures of that operation so far, and `what` begins the condition's cause.
     pub fn failed(&self, stall: &mut Stall, what: &str, error: &str) -> bool {
-        // The failures that follow from an offline input are no further problem.
+        // An offline input has its own condition and explains these failures, so `succeeded` resets their count.
         if self.offline_input.lock().is_some() {
             stall.succeeded();
             return true;
@@ -179,8 +187,8 @@ impl Monitor {
         self.updated.notify_one();
     }
 
-    /// Stores the reported differences. This must precede each commit of offsets, after which no restart finds them
-    /// again.
+    /// Stores the reported differences. This must precede each commit of offsets, because after the commit a restarted
+    /// task would not detect them again.
     pub async fn store_differences(&self) -> Result<()> {
         let _storing = self.storing.lock().await;
         let updates = self.updates.lock().clone();
@@ -202,7 +210,7 @@ impl Monitor {
     pub async fn keep_storing_differences(&self) {
         loop {
             self.updated.notified().await;
-            // The next commit reports an error that lasts.
+            // A failed write is retried after the interval. If the error lasts, the next commit reports it.
             if self.store_differences().await.is_err() {
                 self.updated.notify_one();
             }

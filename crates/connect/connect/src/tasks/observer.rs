@@ -16,20 +16,23 @@ use crate::stall::Stall;
 struct Series {
     control: Arc<Control>,
     operation: &'static str,
+    /// The failures so far, from which the monitor decides whether the task is stalled or degraded.
     stall: Stall,
     /// The status has the detail `retrying`, which is removed when the series ends.
     has_detail: bool,
 }
 
 impl Series {
-    /// Counts a failure that holds up the records. It reaches the log and the status only once the task counts as
-    /// stalled.
+    /// Counts a failure that holds up the records. Once the failures have lasted so long that the task counts as
+    /// stalled, one is logged, and the task's status shows the latest.
     fn failed(&mut self, error: &str) {
         let monitor = &self.control.monitor;
+        // `failed` returns whether the task is stalled.
         if !monitor.failed(&mut self.stall, &format!("it cannot {}", self.operation), error) {
             return;
         }
         if !self.has_detail {
+            // `scrub` masks the task's secrets for the log. `set_detail` below does that itself.
             let error = self.control.owner.scrub(error);
             tracing::warn!(
                 connector = monitor.connector,
@@ -79,6 +82,7 @@ impl Observer for Control {
         let connector = &self.monitor.connector;
         let task = self.monitor.task;
         let now_ms = clock().now_ms();
+        // The log is rate-limited, and `left_out` counts the lines that it has suppressed.
         self.difference_log.log(clock().monotonic(), |left_out| {
             tracing::warn!(connector, task, key, warning = message, left_out, "the copy differs from its source");
         });

@@ -40,7 +40,7 @@ const RECREATED: &str = "the topic was deleted and created again, so it lacks th
     write them again, stop the connector, and move its offsets back or reset them";
 
 pub(super) struct OutputTopics {
-    /// That of the task's producer.
+    /// The admin client of the task's producer.
     admin: Admin,
     /// It has the producer's settings, but its own connections, on which no request waits behind a slow Produce. It
     /// connects at the first stall.
@@ -138,6 +138,7 @@ impl OutputTopics {
             }
         }
         let topics = Vec::from_iter(described.values().flatten());
+        // This looks for a partition without a leader, or with one that does not respond. `|_| true` selects all.
         leaders::find_obstacle(&self.prober, monitor, &topics, |_| true).await
     }
 
@@ -147,10 +148,12 @@ impl OutputTopics {
         names.into_iter().map(|name| RecreatedTopic { key: difference_key(&name), name }).collect()
     }
 
-    /// Compares the ids of the topics with the stored ones, and never returns.
+    /// Compares the ids of the topics with the stored ones, and never returns. `ids` is the connector's entry in the
+    /// worker's offsets topic, which outlasts the task.
     pub async fn keep_comparing_ids(self: Arc<Self>, ids: TopicIds) {
         let mut denied = BTreeSet::new();
         loop {
+            // A new or missing topic ends the wait early.
             if timeout(CHECK_INTERVAL, self.needs_check.notified()).await.is_ok() {
                 sleep(NEW_TOPIC_DELAY).await;
             }
@@ -168,11 +171,13 @@ impl OutputTopics {
                     Err(Some(ErrorCode::UnknownTopicOrPartition)) => self.note_missing(&name),
                     // Brokers log each denial, so a denied topic of an earlier run is not requested again.
                     Err(Some(ErrorCode::TopicAuthorizationFailed)) => _ = denied.insert(name),
+                    // After any other error, the next round requests the topic again.
                     _ => {}
                 }
             }
             if let Err(error) = self.compare_ids(&ids, current).await {
                 let connector = &self.control.monitor.connector;
+                // `scrub` masks the task's secrets.
                 let error = self.control.owner.scrub(&error.message);
                 tracing::warn!(connector, error, "cannot store the ids of the source's topics; retrying");
             }
@@ -205,7 +210,7 @@ impl OutputTopics {
         let cluster = self.admin.describe_cluster(include_fenced).await.map_err(Error::failed)?.cluster_id;
         // A mirror on another cluster has another id, but the same records.
         for name in current.keys().filter(|name| known.get(*name).is_some_and(|old| old.cluster == cluster)) {
-            // This stores a reason why the copy differs from its source. `None`: it names no table whose snapshot would
+            // This records that the topic differs from its source. `None` means that no single table's snapshot would
             // repair it.
             self.control.copy_differs(&difference_key(name), None, RECREATED);
             self.recreated.lock().insert(name.clone());

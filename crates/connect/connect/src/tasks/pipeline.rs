@@ -125,6 +125,8 @@ impl Codec {
         // With `vltava.identity.dir`, a converter's Schema Registry client can inherit TLS keys from the worker.
         if let Some(identity) = &settings.identity {
             let own = with_prefix(&properties, &format!("{key}."));
+            // A connector's keys may name a registry other than the worker's, which must not get the worker's
+            // certificate.
             let inherited = if is_own { identity.for_connector(&own) } else { identity.for_worker(&own) };
             properties.extend(inherited.into_iter().map(|(name, value)| (format!("{key}.{name}"), value)));
         }
@@ -171,10 +173,10 @@ impl Codec {
         }
     }
 
-    /// Encodes a marker: the record that ends a new read of a captured table, or a key that only fills in for a missing
-    /// one. Markers are no rows, so their schemas must not be registered under the topic's subjects, and `END_KEY`
-    /// stands in for the topic. If the converter cannot write a string, the text is written unconverted: a compacted
-    /// topic rejects a null key, and removes a null value.
+    /// Encodes a marker: the record that ends a read (see `ends_read`), or a key that only fills in for a missing one.
+    /// Markers are no rows, so their schemas must not be registered under the topic's subjects, and `END_KEY` stands in
+    /// for the topic. If the converter cannot write a string, the text is written unconverted: a compacted topic
+    /// rejects a null key, and removes a null value.
     #[cold]
     async fn encode_marker<'a>(
         &mut self,
@@ -228,6 +230,7 @@ impl Transformer {
         let transform = plugins.transform(&prefix, properties)?;
         let predicate_key = format!("{prefix}.predicate");
         let negate_key = format!("{prefix}.negate");
+        // This parses the one key as a boolean. The empty string is its documentation.
         let is_negated = Config::parse(&[Key::new(&negate_key, KeyType::Boolean, "")], properties)?.flag(&negate_key);
         let condition = match config.text(&predicate_key).trim() {
             "" if is_negated => {
@@ -277,12 +280,14 @@ pub(crate) struct Pipeline {
 }
 
 impl Pipeline {
-    /// Makes the stages that a connector's resolved properties name, or returns all errors.
+    /// Makes the stages that a connector's properties name, or returns all errors. Placeholders such as `${env:NAME}`
+    /// must already be resolved.
     pub fn new(
         settings: &TaskSettings,
         plugins: &Plugins,
         properties: &Properties,
     ) -> Result<Pipeline, Vec<ConfigError>> {
+        // Without key definitions, nothing is validated. This only wraps the properties for `list` and `text`.
         let config = Config::parse(&[], properties)?;
         let mut errors = Vec::new();
         let codec = |role| Codec::new(settings, plugins, role, properties).map_err(|found| errors.extend(found));
@@ -303,7 +308,7 @@ impl Pipeline {
             errors.extend(plugins.predicate(&format!("predicates.{alias}"), properties).err().unwrap_or_default());
         }
 
-        // The errors of a predicate that a transform uses were found twice.
+        // The errors of a predicate that a transform uses were found twice: by `Transformer::new`, and above.
         errors.sort_by(|one, other| one.key.cmp(&other.key));
         errors.dedup();
         match codecs {
@@ -391,16 +396,16 @@ impl Pipeline {
 /// Marks a record whose key is only there because its topic is compacted. Readers take it as a record without a key.
 const FILLER_KEY_HEADER: &str = "__vltava.filler.key";
 
-/// Gives a broadcast without a key, such as a truncate event, one that a compacted topic accepts. Each has its own,
-/// A broadcast is a record that is written to every partition of its topic.
-/// because compaction must not replace one table's truncate with another's.
+/// Gives a broadcast without a key, such as a truncate event, one that a compacted topic accepts. A broadcast is a
+/// record that is written to every partition of its topic. Each has its own key, because compaction must not replace
+/// one table's truncate with another's.
 pub(crate) fn add_filler_key(record: &mut Record, broadcast_id: i64) {
     let text = |text: String| Data::new(connect_api::Schema::of(connect_api::Type::String), text);
     record.key = text(format!("__vltava.broadcast.{broadcast_id}"));
     record.headers.push(Header { key: FILLER_KEY_HEADER.into(), data: text("true".to_owned()) });
 }
 
-/// Whether a record ends a new read of a captured table.
+/// Whether a record ends a read: a new snapshot of a table that a change capture connector streams.
 pub(crate) fn ends_read(record: &Record) -> bool {
     record.key.value.as_str() == Some(read::END_KEY)
         && record.headers.iter().any(|header| *header.key == *read::END_HEADER)

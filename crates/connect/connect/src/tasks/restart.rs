@@ -76,7 +76,7 @@ pub(super) async fn supervise(
     };
     // The other branches never end. `keep_judging` reports a task that skips nearly all of its records.
     tokio::select! {
-        // A busy task uses up the budget of its poll, so it comes last.
+        // A busy task uses up tokio's cooperative budget, which would starve later branches, so it comes last.
         biased;
         () = control.report_details() => {}
         () = control.monitor.keep_storing_differences() => {}
@@ -86,22 +86,25 @@ pub(super) async fn supervise(
     }
 }
 
-/// Runs the task, and restarts it after each failure that a restart may cure.
+/// Runs the task, and restarts it after each failure that a restart may cure. It returns only when the task is to stop.
+/// `control.target()` is what the worker wants of the task. A stall is a period in which the task runs but is stuck.
 async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, control: &Arc<Control>) {
     // The number of restarts in a row.
     let mut attempts = 0;
-    // How a restarted sink limits the records that a further failure would repeat.
+    // How a restarted sink limits the records that a further failure would repeat: it commits after each of its first
+    // `Batches`, or `SingleRecords`. It is `None` until the first failure.
     let mut caution = Caution::None;
-    // A failure of this series has left records that a restart writes again.
+    // Whether a failure since the last healthy run has left records that a restart writes again.
     let mut has_repeated = false;
     // This holds the task's failure as a condition, a problem that the cluster's health reports.
     let failure = environment.conditions.raiser();
-    // The condition outlasts the next start, until that run shows that it works.
+    // Whether the next run must show that it works before the condition is cleared. Otherwise its start is enough.
     let mut needs_progress = false;
     // How long the last run worked before it stalled or failed.
     let mut worked = Duration::ZERO;
 
     loop {
+        // Each failure sets `caution`, also for a source.
         let is_restart = caution != Caution::None;
         match control.target() {
             Target::Stop => return,
@@ -120,6 +123,7 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
             control.metrics.restarts.add(1);
             control.update(|status| status.restarts += 1);
         }
+        // While this is set, the metrics still report the running task as failed.
         control.metrics.is_recovering.store(needs_progress, Ordering::Relaxed);
         let started = Instant::now();
 
@@ -128,10 +132,12 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
             never = clear_after_recovery(control, &failure, needs_progress, worked), if is_restart => match never {},
             outcome = catch_panic(Box::pin(run_once(environment, spec, control, caution))) => outcome,
         };
+        // `Ok` means that the task has stopped on request.
         let Err(error) = outcome else { return };
         // If the Schema Registry has denied a converter, this adds the missing grant to the message.
         let mut error = super::denial::explain_registry(error, &control.monitor);
 
+        // If the run has ended in a stall, or just after one, the time since the stall began does not count as work.
         let stalled_since = control.monitor.recently_stalled_since();
         worked = stalled_since.unwrap_or_else(Instant::now).saturating_duration_since(started);
         if worked >= HEALTHY_AFTER {
@@ -139,14 +145,17 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
             has_repeated = false;
         }
 
-        // One restart shows whether the cause lasts. Further ones would fill the topics with duplicates.
+        // `take_records_to_repeat` is true if the failed run has left records that a restart writes again. One restart
+        // shows whether the cause lasts. Further ones would fill the topics with duplicates.
         if control.take_records_to_repeat() && std::mem::replace(&mut has_repeated, true) {
             error =
                 Error::fatal(format!("{error}; each restart repeats records, so the task waits for a user's restart"));
         }
 
         let delay = environment.settings.restart.delay(&error, attempts);
-        // A start proves nothing if the task keeps failing after it, or if it has not worked since the last one.
+        // A start proves nothing if the task has failed repeatedly, or was stuck from its start. That applies only if
+        // this run had started, which the state `Running` shows. If the start itself has failed, a successful one is
+        // enough.
         let has_only_stalled = stalled_since.is_some() && worked < MAX_TIME_TO_STALL;
         needs_progress = (attempts > 0 || has_only_stalled) && control.metrics.state() == TaskState::Running;
         raise_failure(control, &failure, &error, delay.is_some());
@@ -215,6 +224,7 @@ fn raise_failure(control: &Control, failure: &Raiser, error: &Error, restarts: b
 /// Logs a failure and puts it into the status. `delay` is the wait before the restart, if there is one.
 fn report_failure(spec: &TaskSpec, control: &Control, error: &Error, delay: Option<Duration>) {
     let TaskSpec { connector, task, .. } = spec;
+    // `scrub` masks the task's secrets, and truncates a long message.
     let error = control.owner.scrub(&error.message);
     match delay {
         _ if control.target() == Target::Stop => {
@@ -275,6 +285,7 @@ async fn start(
     control: &Arc<Control>,
     caution: Caution,
 ) -> Result<Running> {
+    // `resolve` replaces the placeholders of config providers.
     let spec = TaskSpec { properties: control.owner.resolve(&spec.properties).await?, ..spec.clone() };
     let connector = find_connector(&environment.plugins, &spec.properties)?;
     let direction = connector.connector_type();
@@ -284,7 +295,7 @@ async fn start(
     properties.entry("name".to_owned()).or_insert_with(|| spec.connector.clone());
     let common = Config::parse(&common_keys(direction), &properties).map_err(joined)?;
     let config = Config::parse(&connector.description().keys, &properties).map_err(joined)?;
-    // They are checked again, because a config provider's value may have changed since the validation.
+    // The overrides are checked again, because a config provider's value may have changed since the validation.
     let errors = check_overrides(&environment.settings, &*environment.files, &properties);
     if !errors.is_empty() {
         return Err(joined(errors));

@@ -33,6 +33,7 @@ pub(super) struct Sent {
     pub originals: Vec<Record>,
     /// The size of the keys and values.
     pub bytes: usize,
+    /// The source partitions with their new offsets, to store once the batch is delivered.
     pub offsets: Vec<Change>,
     /// The source's number for the batch, which it gets back when the batch is delivered and when it is stored.
     pub ticket: Option<u64>,
@@ -51,10 +52,13 @@ pub(super) struct Sender {
     pipeline: Pipeline,
     errors: Arc<ErrorHandler>,
     control: Arc<Control>,
+    /// Reports the topics that the task uses, for the connector's list of topics.
     active: ActiveTopics,
+    /// Watches the topics that the source writes, to notice one that is missing or was recreated.
     outputs: Arc<OutputTopics>,
     /// The topic of the batch's previous record, which `outputs` knows already.
     last_topic: Option<Text>,
+    /// `None` if the connector or the worker leaves the creation of topics to the broker.
     creator: Option<TopicCreator>,
     is_transactional: bool,
     /// A transform takes each record's topic from its content. Only then is an invalid name the fault of one record.
@@ -94,14 +98,16 @@ impl Sender {
         &self.producer
     }
 
-    /// Transforms and encodes the records of a batch, and gives them to the producer. Their acknowledgements are in the
-    /// result.
+    /// Transforms and encodes the records of a batch, and gives them to the producer. The result has their pending
+    /// acknowledgements.
     pub async fn send(&mut self, batch: SourceBatch) -> Result<Sent> {
         let SourceBatch { records, offsets, ticket, ends_transaction } = batch;
         self.control.metrics.add_batch(records.len());
+        // Each batch reports its topics again, because a user may have reset the connector's list of topics.
         self.active.begin_batch();
         self.last_topic = None;
         let now_ms = self.clock.now_ms();
+        // The transforms change a record in place, but a retry or a report of a bad record needs it as it was.
         let mut originals = if self.errors.needs_originals() { records.clone() } else { Vec::new() };
         let mut deliveries = Vec::with_capacity(records.len());
         // The number of records that transforms have dropped, and the topic of the first.
@@ -115,6 +121,8 @@ impl Sender {
                 }
                 Ok(delivery) => Ok(delivery),
                 Err(failure) => {
+                    // Without `originals` there is no retry, and no report shows the record's content, so the
+                    // transformed record is enough.
                     Box::pin(self.recover(located(failure, &offsets), originals.get(index).unwrap_or(&record), now_ms))
                         .await
                 }
@@ -122,7 +130,7 @@ impl Sender {
             match outcome {
                 Ok(delivery) => deliveries.push(delivery),
                 // The earlier records of the batch are written, but its offsets are not stored, so a restart repeats
-                // them.
+                // them. After the note, the worker restarts the task only once by itself, to limit the duplicates.
                 Err(error) if !self.is_transactional && deliveries.iter().any(Option::is_some) => {
                     self.control.note_records_to_repeat();
                     return Err(without_restart(error));
@@ -131,10 +139,12 @@ impl Sender {
             }
         }
 
+        // The dropped records are counted and logged once for the whole batch.
         if let Some((count, topic)) = filtered {
             self.errors.filtered(count, || format!("a record for the topic {topic}{}", position(&offsets)));
         }
-        // The copies were only needed for retries.
+        // If the content of a bad record is neither logged nor sent to a dead letter queue, only retries needed the
+        // copies.
         if !self.errors.reports_records() {
             originals = Vec::new();
         }
@@ -214,6 +224,7 @@ impl Sender {
     /// producer's buffer is full.
     async fn produce(&mut self, record: &mut Record, now_ms: i64) -> Result<Option<Delivery>, Failure> {
         let encoded = self.pipeline.encode(record).await?;
+        // The name is checked before a topic is created. Otherwise it is checked only after a failed send.
         if self.creator.as_ref().is_some_and(|creator| !creator.knows(&record.topic)) {
             self.check_name(&record.topic)?;
         }
@@ -326,7 +337,8 @@ fn has_failed_schema_validation(error: &SendError) -> bool {
     matches!(error, SendError::Refused { message: Some(message), .. } if message.contains("schema validation"))
 }
 
-/// A restart would meet the same bad record again, and write the records before it once more each time.
+/// Makes the error of a bad record fatal, so that the worker does not restart the task. A restart would meet the same
+/// record again, and write the records before it once more each time.
 pub(super) fn without_restart(error: Error) -> Error {
     if error.kind == ErrorKind::Data { Error::fatal(error) } else { error }
 }

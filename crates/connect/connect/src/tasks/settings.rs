@@ -68,7 +68,7 @@ impl Client {
 #[derive(Clone)]
 pub(crate) struct TaskSettings {
     pub(super) worker: Properties,
-    /// Present if the worker has `vltava.identity.dir`.
+    /// The certificate that the connectors' clients inherit. Present if the worker has `vltava.identity.dir`.
     pub(super) identity: Option<ConnectorIdentity>,
     pub(super) commit_interval: Duration,
     pub(super) shutdown_timeout: Duration,
@@ -78,7 +78,7 @@ pub(crate) struct TaskSettings {
     overridable: Option<Vec<String>>,
     /// `exactly.once.source.support` is `enabled`.
     pub exactly_once: bool,
-    /// How a connector's own offsets topic is created. It has no name.
+    /// The settings with which a connector's own offsets topic is created. The name is empty here.
     pub offset_topic: NewTopic,
     /// Where the clients of the worker and its tasks report their traffic.
     pub clients: Clients,
@@ -112,10 +112,10 @@ impl TaskSettings {
         ]
     }
 
-    /// Checks the worker's properties, whose placeholders must be resolved.
+    /// Reads and checks the worker's properties. Placeholders such as `${env:NAME}` must already be resolved.
     pub fn parse(worker: &Properties) -> Result<TaskSettings, Vec<ConfigError>> {
         let config = Config::parse(&TaskSettings::keys(), worker)?;
-        // Any other number, such as -1, leaves the choice to the broker.
+        // A count that is missing or not positive, such as -1, becomes `None`, which selects the broker's default.
         let positive = |key| config.integer(key).filter(|number| *number > 0);
         let settings = TaskSettings {
             worker: worker.clone(),
@@ -126,6 +126,7 @@ impl TaskSettings {
             restart: RestartPolicy {
                 backoff: config.millis("vltava.task.restart.backoff.ms"),
                 max_backoff: config.millis("vltava.task.restart.backoff.max.ms"),
+                // The conversion fails for -1, and `None` means no limit.
                 max_attempts: config
                     .integer("vltava.task.restart.max.attempts")
                     .and_then(|attempts| attempts.try_into().ok()),
@@ -139,6 +140,7 @@ impl TaskSettings {
             },
             clients: Clients::default(),
         };
+        // The empty properties stand for a connector without overrides, so only the worker's own keys are checked.
         let check = |client: Client| settings.check_client(client, &Properties::new(), client.prefix()).err();
         let errors: Vec<ConfigError> = Client::ALL.into_iter().filter_map(check).collect();
         if errors.is_empty() { Ok(settings) } else { Err(errors) }
@@ -161,8 +163,8 @@ impl TaskSettings {
     }
 
     /// The worker's keys for this client with the connector's overrides. As in Apache Kafka, only the admin client
-    /// inherits the worker's own credentials. With an identity, none does.
-    /// The identity is the certificate that clients inherit with `vltava.identity.dir`.
+    /// inherits the worker's own credentials. None does if the connectors have an identity, which is the certificate
+    /// that their clients inherit with `vltava.identity.dir`.
     pub fn client_properties(&self, client: Client, connector: &Properties) -> Properties {
         let shares_login = client == Client::Admin && self.identity.is_none();
         let is_inherited = |key: &str| {
@@ -183,7 +185,8 @@ impl TaskSettings {
         properties
     }
 
-    /// Names a client whose overrides have cost it the connectors' identity, and leave it without TLS by default.
+    /// The error for a client whose overrides keep it from inheriting the connectors' identity, if they also leave
+    /// `security.protocol` at its default, PLAINTEXT.
     pub fn lost_identity(&self, client: Client, connector: &Properties) -> Option<ConfigError> {
         let overrides = self.overrides(client, connector);
         let mut inherited = with_prefix(&self.worker, client.prefix());

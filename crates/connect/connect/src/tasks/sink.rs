@@ -61,15 +61,20 @@ pub(super) struct Sink {
     task: Box<dyn SinkTask>,
     /// The task wants the markers that end a new read of a captured table.
     takes_read_ends: bool,
+    /// The consumer, the task's requests for commits, and the `open` partitions with their committed offsets.
     member: Member,
     events: mpsc::UnboundedReceiver<Event>,
     pipeline: Pipeline,
     errors: Arc<ErrorHandler>,
+    /// The link to the worker: the target state, the metrics, and the `monitor`, which reports a stalled task.
     control: Arc<Control>,
+    /// Reports the topics that the task reads to the worker.
     active: ActiveTopics,
     /// The records that the task has not taken yet.
     batch: Vec<SinkRecord>,
+    /// The failed calls of `put` since its last success.
     attempts: Attempts,
+    /// A `Stall` has the failures of one operation since its last success. The monitor reports those that last.
     failed_polls: Stall,
     failed_commits: Stall,
     /// When `put` is repeated after a retriable error.
@@ -97,15 +102,20 @@ pub(super) struct Sink {
 
 impl Sink {
     /// Starts the consumer and the plug-in's task, and the background checks of its topics.
+    /// `start` has the task's configuration, its connector and the worker's services.
     pub async fn start(start: Start, caution: Caution) -> Result<Sink> {
         let settings = &start.environment.settings;
         let control = start.control.clone();
+        // The pipeline is the task's converters and transforms.
         let pipeline = start.pipeline()?;
         let mut consumer = Consumer::new(settings.consumer_config(&start.spec)?).map_err(Error::fatal)?;
+        // This registers the consumer, so that the worker reports its traffic.
         settings.clients.add(ClientKind::Consumer, consumer.admin().traffic());
-        // `None`: a sink has no producer to share with its dead letter queue.
+        // The handler applies the `errors.*` keys: it retries or skips bad records, and writes dead letters. `None`
+        // says that a sink has no producer to share with its dead letter queue.
         let errors = ErrorHandler::start(&start, None).await?;
 
+        // The task can request commits of its own. They go through this channel, because the loop owns the consumer.
         let (commits, requests) = mpsc::channel(1);
         let group = consumer.group_metadata().map(|metadata| metadata.group_id).unwrap_or_default();
         let services = Services::Sink { commits, admin: consumer.admin().clone(), group };
@@ -113,27 +123,33 @@ impl Sink {
             return Err(Error::fatal("the sink connector started a source task"));
         };
 
+        // The consumer reports each change of its assignment as an event, which the loop passes to `rebalance`.
         let (listener, events) = mpsc::unbounded_channel();
         consumer.on_rebalance(Listener(listener));
+        // `common` has the keys that all connectors have.
         let subscribed = match start.common.get("topics.regex") {
             Some(pattern) => consumer.subscribe_pattern(pattern),
             None => consumer.subscribe(start.common.list("topics")),
         };
         subscribed.map_err(Error::fatal)?;
 
-        // The worker watches its own cluster, so the task checks only another one.
+        // The worker watches its own Kafka cluster. So the task runs `watch_cluster` only if the connector overrides
+        // the consumer's `bootstrap.servers`.
         let properties = settings.client_properties(Client::Consumer, &start.spec.properties);
         let is_other_cluster =
             settings.bootstrap_servers().is_some_and(|own| properties.get("bootstrap.servers") != Some(own));
         let warnings = start.context.config.warnings().clone();
 
         let mut watches = JoinSet::new();
+        // `rebalance` fills `watched` with the open partitions. `watch_sink` reports a problem in the cluster's health
+        // while one of them cannot be read, as when it has no leader.
         let watched = Arc::new(Mutex::default());
         watches.spawn(super::leaders::watch_sink(consumer.admin().clone(), control.clone(), watched.clone()));
         if is_other_cluster {
             watches.spawn(watch_cluster(consumer.admin().clone(), control.clone()));
         }
-        // The first task checks for missing and recreated topics on behalf of the whole connector.
+        // The first task checks for missing and recreated topics on behalf of the whole connector. `TopicIds` stores
+        // the topics' ids in the worker's offsets topic, so that a new id shows a recreated topic.
         if start.spec.task == 0 {
             let watch = Watch {
                 admin: consumer.admin().clone(),
@@ -430,6 +446,7 @@ impl Sink {
 
     /// Adds the records to the batch. The consumer is then positioned at the records that were not added.
     async fn convert_all(&mut self, records: ConsumerRecords) -> Result<()> {
+        // Each batch reports its topics again, because a user may have reset the connector's list of active topics.
         self.active.begin_batch();
         self.batch.reserve(records.len());
         let mut records = records.into_iter();
@@ -448,7 +465,8 @@ impl Sink {
                     filtered.get_or_insert((0, origin)).0 += 1;
                     continue;
                 }
-                // If the task failed at an earlier record, each restart would write this dead letter again.
+                // The records before this one are put and committed first, and this one is read again. If its dead
+                // letter were written now and the task failed at one of them, each restart would write it again.
                 Err(_) if self.single_records > 0 && !self.batch.is_empty() => Ok(()),
                 Err(failure) => match Box::pin(self.recover(failure, &origin)).await {
                     Ok(record) => {
@@ -595,8 +613,8 @@ impl Sink {
 
     /// Commits the offsets that the task's flush has reported as `safe`, unless they are committed already.
     async fn commit_safe(&mut self, mut safe: SinkOffsets, began: Instant) -> Result<()> {
-        // No restart would read these records again, so their dead letters and the reported differences of the copy are
-        // stored first.
+        // No restart would read these records again. So their dead letters are stored first, and so are the reports
+        // that the sink's copy differs from the topic.
         self.errors.flush().await?;
         self.control.monitor.store_differences().await?;
         let member = &mut self.member;
@@ -606,6 +624,7 @@ impl Sink {
         }
         member.commit(safe).await.map_err(|error| match error {
             CommitError::Refused(code) if !code.is_retriable() => {
+                // The task ends with records whose offsets are not committed, so a restart writes them again.
                 self.control.note_records_to_repeat();
                 Error::failed(error)
             }

@@ -20,11 +20,12 @@ const BAD_PERCENT: u64 = 90;
 const ADVICE: &str =
     "correct the converter, the transforms or the data, and move the offsets back to copy those records";
 
-/// Holds the condition until the task copies records again.
-/// A condition is a problem that the cluster's health reports.
+/// Samples a task's counters, and raises the condition `task-degraded` while the task is running and skips nearly all
+/// records. A condition is a problem that the cluster's health reports.
 pub(super) async fn keep_judging(control: &Control) -> Infallible {
     let metrics = &control.metrics;
     let monitor = &control.monitor;
+    // The raiser holds this task's condition, and `set(None)` clears it.
     let raiser = monitor.conditions.raiser();
     // The records that transforms drop are neither good nor bad.
     let total_records = || metrics.read.value().saturating_sub(metrics.filtered.value());
@@ -35,6 +36,7 @@ pub(super) async fn keep_judging(control: &Control) -> Infallible {
         tokio::time::sleep(SAMPLE_INTERVAL).await;
         let total = total_records();
         let records = total.saturating_sub(std::mem::replace(&mut earlier_total, total));
+        // These are the errors that the task has tolerated since the last sample.
         let tolerated = std::mem::take(&mut *monitor.tolerated.lock());
 
         // An interval without any records leaves the count as it is.
@@ -42,16 +44,20 @@ pub(super) async fn keep_judging(control: &Control) -> Infallible {
             bad_in_a_row = 0;
         } else if tolerated.count > 0 {
             bad_in_a_row += tolerated.count;
+            // `summary` appends only the well-known phrases and error codes in the error, because the error may quote a
+            // record and more principals see a condition than the task's status.
             let summary = cause::summary("it skips nearly all records as bad", &tolerated.last_error);
             last_cause = format!("{summary}; {ADVICE}");
         }
 
         let is_raised = bad_in_a_row >= MIN_BAD_RECORDS;
+        // A detail is a member of the task's status. Null removes it.
         if !is_raised {
             control.set_detail("skipping", serde_json::Value::Null);
         } else if tolerated.count > 0 {
             control.set_detail("skipping", tolerated.last_error.into());
         }
+        // The key completes the condition's text, "a task of connector NAME cannot …".
         let condition = || monitor.condition(&TASK_DEGRADED, &last_cause).key("copy its records");
         raiser.set((is_raised && metrics.state() == TaskState::Running).then(condition));
     }

@@ -27,7 +27,8 @@ use crate::stall::KAFKA_STALL_TIMEOUT;
 const POLL_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a failed task may take to store its offsets, and again to stop.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// After a retriable error, a `poll` that lasts this much longer than twice the failed one waits for data, so it works.
+/// After a retriable error, a `poll` counts as a success once it has lasted twice as long as the failed one plus this
+/// margin. It is then taken to be waiting for data.
 const RECOVERY_MARGIN: Duration = Duration::from_secs(3);
 const MAX_RECOVERY_TIME: Duration = Duration::from_secs(120);
 
@@ -35,7 +36,7 @@ const MAX_RECOVERY_TIME: Duration = Duration::from_secs(120);
 pub(super) enum Notice {
     /// A ticket, which is the source's number for a batch, and where each record of that batch was written.
     Delivered(u64, Vec<Option<Delivered>>),
-    /// A ticket, and the number of its records, whose offsets were not kept.
+    /// A ticket, and the number of its records, for a batch whose positions in Kafka were not kept.
     DeliveredUntracked(u64, usize),
     /// The offsets of all batches up to this ticket are stored.
     Stored(u64),
@@ -60,6 +61,7 @@ impl PendingOffsets {
     }
 }
 
+/// Where a record was written. `None` if the broker has reported no offset, as with `acks=0`.
 pub(super) fn delivered(metadata: &RecordMetadata) -> Option<Delivered> {
     Some(Delivered { partition: metadata.partition.partition, offset: metadata.offset? })
 }
@@ -100,20 +102,22 @@ pub(super) struct Source {
     outputs: Arc<OutputTopics>,
     errors: Arc<ErrorHandler>,
     control: Arc<Control>,
-    /// Whether a call of the plug-in has failed. Its errors may be about another cluster.
+    /// Whether the plug-in's `poll` has failed. Its errors may be about another cluster.
     has_plugin_failed: bool,
     _id_comparison: AbortOnDropHandle<()>,
 }
 
 impl Source {
-    /// Starts the producer, opens the offsets, and then starts the plug-in's task.
+    /// Starts the producer, opens the connector's stored offsets, and then starts the plug-in's task. `start` has the
+    /// task's configuration (`spec`), the worker's settings and stores (`environment`), and the `control` through which
+    /// the worker pauses or stops the task.
     pub async fn start(start: Start) -> Result<Source> {
         let environment = &start.environment;
         let spec = &start.spec;
         let control = start.control.clone();
         let config = environment.settings.producer_config(spec, "connector-producer")?;
         let max_bytes_in_flight = max_bytes_in_flight(&config);
-        // A record may wait for `linger.ms` before it is sent.
+        // A task that waits for Kafka longer than this is reported as stalled. A record may first wait for `linger.ms`.
         let stall_timeout = KAFKA_STALL_TIMEOUT + config.linger;
         // This client finds the cause of a stall on connections of its own, where no Produce request is in the way.
         let prober = Admin::new(AdminConfig::new(config.client.clone())).map_err(Error::fatal)?;
@@ -126,18 +130,24 @@ impl Source {
             }
             false => Producer::new(config).map_err(Error::fatal)?,
         };
+        // This includes the producer's traffic in the worker's metrics.
         environment.settings.clients.add(ClientKind::Producer, producer.admin().traffic());
 
-        // The previous producer is fenced by now, so its transaction cannot keep the reader of the offsets waiting.
+        // With exactly-once, the new producer has fenced the previous one by now, so that one's open transaction cannot
+        // keep the reader of the offsets waiting.
         let offsets = match environment.open_offsets(&spec.connector, &spec.properties).await {
             Ok(offsets) => offsets,
             Err(error) => return Err(super::denial::explain_offsets(error, &start, &producer.admin()).await),
         };
-        // The id of a restore or a failover that may have lost records before the stored offsets.
+        // This is the id of the cluster's last restore or failover, if that may have lost records which the stored
+        // offsets have passed. The plug-in gets it, so that it can read its source again.
         let loss_id = Box::pin(start.review_loss(&offsets)).await?;
         let offsets = Arc::new(StoredOffsets::new(offsets));
 
+        // The dead letter queue uses the task's producer, so that it is part of the task's transactions.
         let errors = ErrorHandler::start(&start, Some(&producer)).await?;
+        // `outputs` tracks the topics that the task writes to, and reports stalls. `sender` transforms and encodes the
+        // records, and gives them to the producer.
         let outputs = Arc::new(OutputTopics::new(producer.admin(), prober, control.clone(), stall_timeout));
         let sender = Sender::new(&start, producer.clone(), errors.clone(), outputs.clone())?;
 
@@ -163,7 +173,8 @@ impl Source {
         };
 
         let ids = TopicIds::of(&environment.offsets, &spec.connector);
-        // This notices topics that were deleted and created again.
+        // The ids of the output topics are kept in the offset store. A changed id shows that a topic was deleted and
+        // created again, and so lacks the source's earlier records. The comparison runs until the `Source` is dropped.
         let id_comparison = tokio::spawn(outputs.clone().keep_comparing_ids(ids));
         Ok(Source {
             task: Some(task),
@@ -191,6 +202,7 @@ impl Source {
         if let Guarantee::ExactlyOnce(transactions) = &mut self.guarantee {
             let _ = tokio::time::timeout(CLEANUP_TIMEOUT, transactions.abort()).await;
         }
+        // `active` counts the records that wait for their acknowledgement.
         self.control.metrics.active.set(0);
         if let Some(task) = &mut self.task {
             let _ = tokio::time::timeout(CLEANUP_TIMEOUT, task.stop()).await;
@@ -217,6 +229,7 @@ impl Source {
 
         loop {
             self.pass_notices().await?;
+            // The target is the state that the worker has requested for the task.
             let target = self.control.target();
             // A transaction that the connector ends would time out during a pause, so the pause waits for its end.
             let may_pause = !matches!(&self.guarantee, Guarantee::ExactlyOnce(exact) if exact.waits_for_connector());
@@ -224,7 +237,7 @@ impl Source {
                 return Ok(());
             } else if target == Target::Pause && may_pause {
                 self.commit().await?;
-                // A paused task waits for nothing, so its stalls end.
+                // A paused task waits for nothing, so it is neither stalled nor waiting for an offline input topic.
                 attempts.stall.succeeded();
                 control.monitor.set_offline_input(None);
                 self.control.set_state(TaskState::Paused);
@@ -235,12 +248,13 @@ impl Source {
 
             let began = Instant::now();
             // An idle source that has reconnected returns nothing, so a poll that lasts long enough counts as a
-            // success.
+            // success. `until(None)` never completes.
             let recovery = async {
                 until(recovery_time.take().map(|time| began + time)).await;
                 errors.call_succeeded(&mut attempts);
                 std::future::pending().await
             };
+            // `watch_poll` reports the task as stalled while a poll hangs.
             let polled = tokio::select! {
                 biased;
                 polled = self.poll(target) => polled,
@@ -276,6 +290,7 @@ impl Source {
     /// Polls the task, and interrupts it when the loop has something else to do.
     async fn poll(&mut self, target: Target) -> Result<SourceBatch> {
         let Some(task) = &mut self.task else { return Ok(SourceBatch::default()) };
+        // An open transaction with an interval must commit at this time, so the poll is interrupted then.
         let deadline = match &self.guarantee {
             Guarantee::ExactlyOnce(transactions) => transactions.deadline(),
             Guarantee::AtLeastOnce(_) => None,

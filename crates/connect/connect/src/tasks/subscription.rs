@@ -15,29 +15,34 @@ use crate::offsets::topic_ids::{TopicId, TopicIds};
 /// The time between checks while a topic is missing, and before the first warning.
 const MISSING_INTERVAL: Duration = Duration::from_secs(3);
 const PRESENT_INTERVAL: Duration = Duration::from_secs(60);
-/// A full list is emptied.
+/// `Progress::was_committed` is cleared when it has this many partitions.
 const MAX_KNOWN_PARTITIONS: usize = 100_000;
 
 /// Checks the subscribed topics for the whole connector.
 pub(super) struct Watch {
     pub admin: Admin,
+    /// The keys that all connectors have, such as `topics` and `topics.regex`.
     pub common: Config,
     pub warnings: Warnings,
+    /// The stored id of each topic, with the id of its cluster.
     pub ids: TopicIds,
     pub control: Arc<Control>,
 }
 
 impl Watch {
-    /// Lists the topics again and again, and never returns.
+    /// Lists the cluster's topics periodically, and reports the subscribed ones that are missing or were recreated.
+    /// It never returns. A check that fails is repeated after `MISSING_INTERVAL`.
     pub async fn run(self) {
+        // The configuration has been validated: it has either `topics` or a valid `topics.regex`.
         let pattern = self.common.get("topics.regex").and_then(|text| Pattern::new(text).ok());
         let names = self.common.list("topics");
         let is_subscribed = |name: &str| match &pattern {
+            // Matching fails if it exceeds the limit on backtracking.
             Some(pattern) => pattern.matches(name) == Ok(true),
             None => names.contains(&name),
         };
         let started = Instant::now();
-        // The missing topics in the present warning.
+        // The missing topics that were last passed to `report_missing`. The warning changes only when they do.
         let mut reported = None;
         // The names and ids of the subscribed topics at the last check.
         let mut known = Vec::new();
@@ -57,10 +62,11 @@ impl Watch {
 
                 let mut missing = names.clone();
                 missing.retain(|name| listed.iter().all(|topic| topic.name != *name));
+                // A pattern has no list of names, so the pattern itself counts as missing if it matches no topic.
                 if pattern.is_some() && listed.is_empty() {
                     missing.push(self.common.text("topics.regex"));
                 }
-                // If topics stay missing, this reports the task in the cluster's health.
+                // If topics stay missing, this reports the task as degraded or stalled in the cluster's health.
                 missing_topics.update(&missing).await;
                 is_complete = self.compare_ids(listed).await.is_ok() && missing.is_empty();
                 // A source that was created with the sink needs a moment to create its topics.
@@ -74,7 +80,8 @@ impl Watch {
         }
     }
 
-    /// A consumer waits for a missing topic without an error, so a misspelled name would look like an idle topic.
+    /// Replaces the warning about missing topics. A consumer waits for a missing topic without an error, so a
+    /// misspelled name would look like an idle topic.
     fn report_missing(&self, key: &str, missing: &[&str]) {
         let key = format!("{key} (missing)");
         self.warnings.withdraw(&key);
@@ -96,7 +103,8 @@ impl Watch {
         }
         let include_fenced = false;
         let cluster = self.admin.describe_cluster(include_fenced).await.map_err(Error::failed)?.cluster_id;
-        // A mirror on another cluster has another id, but the same records.
+        // A new id counts only within the same cluster. A mirror on another cluster has another id, but the same
+        // records.
         for topic in listed.iter().filter(|topic| known.get(&topic.name).is_some_and(|old| old.cluster == cluster)) {
             report(&topic.name, &self.warnings);
         }

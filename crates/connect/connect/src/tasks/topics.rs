@@ -12,7 +12,7 @@ use super::host::Start;
 use super::settings::with_prefix;
 use crate::stores::log::{create_topic, partition_count};
 
-/// The topics that a task remembers as existing.
+/// The most topics that a task remembers as existing.
 const MAX_KNOWN_TOPICS: usize = 10_000;
 const DEFAULT_GROUP: &str = "default";
 
@@ -47,7 +47,7 @@ impl ActiveTopics {
     }
 }
 
-/// A topic creation group.
+/// A topic creation group (KIP-158): the settings for the new topics whose names match `include` and not `exclude`.
 pub(super) struct Group {
     /// The start of its keys.
     prefix: String,
@@ -84,9 +84,11 @@ impl Group {
         if let Some(key) =
             keys.iter().find(|key| config.integer(&key.name).is_some_and(|number| number == 0 || number < -1))
         {
+            // The key's documentation, from above, serves as the error message.
             return Err(vec![ConfigError::new(&key.name, &key.doc)]);
         }
 
+        // The name stays empty until `create_if_missing` creates a topic from the template.
         let mut template = default.map_or_else(|| NewTopic::with_defaults(""), |default| default.template.clone());
         template.partitions = config.integer(&keys[0].name).map(|count| count as i32).or(template.partitions);
         template.replication_factor =
@@ -100,6 +102,7 @@ impl Group {
     }
 
     fn matches(&self, topic: &str) -> bool {
+        // A match fails only if it exceeds the limit on backtracking, which counts as no match.
         let any = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(topic).unwrap_or(false));
         any(&self.include) && !any(&self.exclude)
     }
@@ -133,6 +136,7 @@ impl TopicCreator {
     /// Creates the topic unless it exists, and remembers it. `has_key` is whether the topic's first record has a key.
     pub async fn ensure(&mut self, topic: &str, has_key: bool) -> Result<()> {
         if let Err(error) = self.create_if_missing(topic, has_key).await {
+            // If the error is a denial, `explain_creation` adds the permissions that the task needs.
             return Err(super::denial::explain_creation(error, topic, &self.admin, &self.control.monitor).await);
         }
         if self.known.len() >= MAX_KNOWN_TOPICS {
@@ -144,11 +148,13 @@ impl TopicCreator {
 
     /// Creates the topic from the first group that matches, or else from the default group, which is last.
     async fn create_if_missing(&self, topic: &str, has_key: bool) -> Result<()> {
+        // `partition_count` returns `None` if the topic does not exist.
         if partition_count(&self.admin, topic).await?.is_none()
             && let Some(group) = self.groups.iter().find(|group| group.matches(topic)).or(self.groups.last())
         {
             let mut new = NewTopic { name: topic.to_owned(), ..group.template.clone() };
-            // A compacted topic would reject the record. Without `delete`, the user has asked for no retention limit.
+            // A compacted topic would reject a record without a key, so the policy becomes `delete`. If the user's
+            // policy lacked `delete`, the user wants no retention limit.
             if let Some(policy) =
                 new.configs.get_mut("cleanup.policy").filter(|config| !has_key && config.contains("compact"))
             {

@@ -21,10 +21,11 @@ pub(super) fn keys() -> Vec<Key> {
     vec![Key::new("spec", KeyType::List, doc).required(), fields::replace_null_key()]
 }
 
-/// `side` selects the record's key or its value.
+/// Builds the transform from `spec`, the first of `keys`. `side` selects the record's key or its value.
 pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
     let invalid = |item: &str| ConfigError::new("spec", format!("`{item}` is invalid. {}", keys()[0].doc));
     let target = |name: &str| TARGETS.into_iter().find(|kind| kind.name().eq_ignore_ascii_case(name.trim()));
+    // This splits the list, and fails if it is empty.
     let items = fields::some_names(config, "spec")?;
     // A single type without a field name casts the whole value.
     if let [item] = &items[..]
@@ -73,6 +74,7 @@ impl Transform for CastWhole {
                     }
                 })
             };
+            // The cache runs `derive` only for a schema that it does not have.
             *schema = self.schemas.get(schema, derive)?.clone();
         }
         Ok(Verdict::Keep)
@@ -90,6 +92,8 @@ struct CastFields {
 
 impl Transform for CastFields {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        // `edit` passes a value without a schema as a map, and leaves a null as it is. For a field that a map lacks,
+        // `expected` adds a null and warns about the key `spec`.
         fields::edit(self.side.of(record), |fields| match fields {
             Fields::Map(entries) => self.casts.iter().try_for_each(|(name, kind)| {
                 cast_field(fields::expected(entries, name, &self.warnings, "spec"), name, kind, &self.warnings)
@@ -191,7 +195,8 @@ fn has_digits(number: &Value, text: &str) -> bool {
     digits(&printed) == digits(text)
 }
 
-/// Converts a value to `target`. It fails for arrays, maps and structs, and for a text that does not parse.
+/// Converts a value to `target`. It fails for arrays, maps and structs, and for a text that does not parse. Bytes can
+/// only become a string.
 pub(super) fn cast(value: &Value, target: &Type) -> Result<Value> {
     let result = match (value, target) {
         (Value::Null, _) | (Value::String(_), Type::String) => return Ok(value.clone()),

@@ -48,7 +48,7 @@ struct Filter {
 impl Transform for Filter {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
         let keeps = match self.condition.select(&self.side.of(record).value)?.as_deref() {
-            // `None` means that a field is missing.
+            // `None` means that a field is missing. A selection of only a null is treated the same.
             None | Some([Value::Null]) => self.keeps_missing.ok_or_else(|| {
                 Error::data(format!("the record is null or lacks a field of `filter.condition`; set `{MISSING}`"))
             })?,
@@ -82,9 +82,13 @@ pub(super) fn new_topic(config: &Config, side: Option<Side>) -> Built<dyn Transf
 }
 
 struct ExtractTopic {
+    /// Whether the topic is in the record's key or its value. `None` means that it is in a header.
     side: Option<Side>,
+    /// The name of the field or the header. `None` makes the whole key or value the topic.
     field: Option<String>,
+    /// `field` as a JSONPath, if `field.format` is `JSON_PATH`.
     path: Option<Path>,
+    /// Whether a record keeps its topic if the new one is missing, null or empty. Otherwise that is an error.
     skips_missing: bool,
 }
 
@@ -109,7 +113,7 @@ impl Transform for ExtractTopic {
             None => {
                 return Err(Error::data("the topic is missing or null; check `field`, or set `skip.missing.or.null`"));
             }
-            // Topics are cached, so they must not share the record's buffer.
+            // The worker caches topic names, so the name is copied instead of sharing the record's buffer.
             Some(Value::String(text)) => Text::from(&**text),
             Some(Value::Bytes(bytes)) => std::str::from_utf8(bytes).map_err(Error::data)?.into(),
             Some(value) if value.as_i64().is_some() || matches!(value, Value::Boolean(_)) => value.to_string().into(),

@@ -91,14 +91,16 @@ impl Expander {
         Ok((schema.clone(), self.convert(value, &schema, &mut budget)?))
     }
 
-    /// Infers the schema of `value`, and gives its numbers and names their final form. `None` leaves the value out.
-    /// `name` is the value's path, which becomes the name of a struct.
+    /// Infers the schema of `value`, and gives its numbers and field names their final form. Returns `None` for a null
+    /// or an empty array that the configuration leaves out. `name` is the value's path, which becomes the name of a
+    /// struct. It is `None` where Debezium gives a struct no name.
     fn infer(&self, name: Option<&str>, value: &mut Value) -> Result<Option<Schema>> {
         let kind = match value {
             Value::Null => return Ok(self.null.clone()),
             Value::Array(items) if items.is_empty() => return Ok(self.empty_array.clone()),
             Value::Map(entries) => return self.infer_object(name, entries).map(Some),
             Value::Array(items) => {
+                // `common` fits all items so far, and `is_varied` records that their schemas have differed.
                 let mut common = None::<Schema>;
                 let mut is_varied = false;
                 let has_nulls = items.iter().any(Value::is_null);
@@ -113,8 +115,9 @@ impl Expander {
                         (one, other) => one.or(other),
                     };
                 }
+                // There is no item type if every item is left out, as in `[null]` with the default configuration.
                 let item = common.ok_or(MIXED)?;
-                // Debezium makes a merged struct required.
+                // Debezium makes a merged struct required. It must stay optional here if an item is null.
                 let is_required = is_varied && !has_nulls && matches!(item.kind, Type::Struct(_));
                 Type::Array(if is_required { item.with_optional(false) } else { item })
             }
@@ -132,6 +135,7 @@ impl Expander {
                 *value = number.to_f64().into();
                 Type::Float64
             }
+            // The only other result of the parser is a decimal without a fraction.
             _ => return Err("an integer has more than 64 bits"),
         };
         Ok(Some(optional(kind)))
@@ -148,6 +152,7 @@ impl Expander {
         let mut members = Vec::new();
         for (key, value) in entries {
             if self.is_avro {
+                // All characters but letters, digits and the allowed `_` become underscores.
                 *key = avro_name(&key.to_string(), "_").into();
             }
             let key = key.as_str().unwrap_or_default();
@@ -162,6 +167,7 @@ impl Expander {
 
     /// A schema that fits the values of both schemas, for the items of one array.
     fn merge(&self, one: &Schema, other: &Schema) -> Result<Schema> {
+        // `is` compares by identity, because a real array of strings has an equal schema.
         let is_empty = |schema: &Schema| self.empty_array.as_ref().is_some_and(|empty| empty.is(schema));
         Ok(match (&one.kind, &other.kind) {
             // JSON has no bytes, so that type stands for a null, which fits any other type.

@@ -62,6 +62,8 @@ struct ExtractField {
 }
 
 impl Transform for ExtractField {
+    /// Replaces the key or the value, and its schema, with the field's. The verdict `Keep` means that the record is not
+    /// dropped.
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
         // `side` selects the record's key or its value. Each name of the path then descends one level.
         let data = self.side.of(record);
@@ -75,12 +77,14 @@ impl Transform for ExtractField {
                     Value::Null
                 }
                 Value::Struct(mut row) => {
+                    // A field that the schema lacks is an error.
                     let index = fields::index_of(&row.schema, name)?;
                     data.schema = Some(row.schema.fields()[index].schema.clone());
                     let value = row.values.get_mut(index).map(take).unwrap_or_default();
                     // With `replace.null.with.default`, a null becomes the default of its field.
                     self.replace_null.value(value, &row.schema.fields()[index])
                 }
+                // Without a schema, a missing field gives null and a warning.
                 Value::Map(mut entries) if data.schema.is_none() => {
                     let index = fields::position(&entries, name);
                     if index.is_none() {
@@ -88,6 +92,7 @@ impl Transform for ExtractField {
                     }
                     index.map(|index| entries.swap_remove(index).1).unwrap_or_default()
                 }
+                // Any other type is an error, including a map with a schema.
                 value => return Err(fields::no_fields(&value)),
             };
         }

@@ -48,14 +48,16 @@ pub(super) enum Fields<'a> {
     Map(&'a mut Entries),
 }
 
-/// Lets `change` edit the fields of `data`, which then gets the struct's new schema. A null stays as it is.
+/// Lets `change` edit the fields of `data`, a record's key or value with its optional schema. A null stays as it is.
+/// Fails unless the value is a struct or a map without a schema, the two forms in which Connect represents fields.
 pub(super) fn edit(data: &mut Data, change: impl FnOnce(Fields<'_>) -> Result<()>) -> Result<()> {
     match (&mut data.value, &mut data.schema) {
         (Value::Null, _) => Ok(()),
         (Value::Map(entries), None) => change(Fields::Map(entries)),
-        // The callers index the values by the schema's fields, so their numbers must agree.
+        // `change` may index the values by the schema's fields, so a struct whose counts differ is an error.
         (Value::Struct(row), schema) if row.values.len() == row.schema.fields().len() => {
             change(Fields::Struct(row))?;
+            // A struct carries its own schema, which `change` may have replaced. `data.schema` must agree with it.
             *schema = Some(row.schema.clone());
             Ok(())
         }

@@ -42,6 +42,7 @@ struct Flatten {
 
 impl Transform for Flatten {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
+        // Without a delimiter any names can collide, as `ab` does with `b` inside `a`.
         let mut joiner = Joiner {
             delimiter: &self.delimiter,
             name_bytes: 0,
@@ -61,9 +62,11 @@ impl Transform for Flatten {
             // A map without nested maps is flat already.
             Fields::Map(_) => Ok(()),
             Fields::Struct(row) => {
+                // The closure runs only if the cache lacks this schema.
                 let flat = self.schemas.get(&row.schema, |schema| {
                     let mut flat = Vec::new();
                     joiner.flatten_schema("", schema, schema.optional, schema.default.as_ref(), &mut flat)?;
+                    // This fails if two joined names are equal, whereas a map keeps the last of such fields.
                     fields::with_fields(schema, flat)
                 })?;
                 let mut values = Vec::with_capacity(flat.fields().len());

@@ -59,13 +59,17 @@ pub(super) fn from_keys() -> Vec<Key> {
     ]
 }
 
+/// Builds `HeaderFrom`, which copies or moves fields into headers. `side` says whether they are fields of the record's
+/// key or of its value.
 pub(super) fn new_from(config: &Config, side: Side) -> Built<dyn Transform> {
+    // `some_names` rejects an empty list. The length check below does that for `headers`.
     let fields = fields::some_names(config, "fields")?;
     let headers = fields::names(config, "headers");
     if fields.len() != headers.len() {
         return Err(ConfigError::new("headers", "the list must have as many names as `fields`"));
     }
     let moves = config.text("operation") == "move";
+    // This applies `replace.null.with.default`: whether a null field is read as the default of its schema.
     let replace_null = ReplaceNull::new(config);
     Ok(Box::new(HeaderFrom {
         side,
@@ -84,6 +88,7 @@ struct HeaderFrom {
     headers: Vec<Text>,
     moves: bool,
     replace_null: ReplaceNull,
+    /// Gets a warning if a map lacks one of the fields.
     warnings: Warnings,
     /// For each input schema, the struct without the moved fields.
     remainders: SchemaCache<Projection>,
@@ -116,6 +121,8 @@ impl HeaderFrom {
             Fields::Struct(row) => {
                 // With `replace.null.with.default`, the remaining nulls get their defaults.
                 self.replace_null.fill(row);
+                // The closure gives the name of each field that stays. A `Projection` has the resulting schema, and
+                // `apply` cuts a row down to it.
                 let derive =
                     |schema: &_| Projection::new(schema, |field| (!is_moved(&field.name)).then(|| field.name.clone()));
                 self.remainders.get(&row.schema, derive)?.apply(row);
@@ -129,6 +136,8 @@ impl Transform for HeaderFrom {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
         // The headers are taken out, because `of` borrows the whole record to return its key or its value.
         let mut headers = std::mem::take(&mut record.headers);
+        // `edit` skips a null key or value. After an error the record lacks its headers, but retries and reports use
+        // the worker's own copy of it.
         fields::edit(self.side.of(record), |fields| {
             for (name, key) in self.fields.iter().zip(&self.headers) {
                 headers.push(Header { key: key.clone(), data: self.read(&fields, name)? });

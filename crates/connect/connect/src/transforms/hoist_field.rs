@@ -20,6 +20,7 @@ pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
 struct HoistField {
     side: Side,
     name: Text,
+    /// The struct's schema for each input schema, so that records with the same schema share one.
     schemas: SchemaCache<Schema>,
 }
 

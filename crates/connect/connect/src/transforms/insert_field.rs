@@ -92,6 +92,7 @@ impl Transform for InsertField {
             Source::Timestamp => Ok((*timestamp_ms).into()),
             Source::Static => Ok(self.static_value.clone().into()),
         };
+        // `edit` leaves a null unchanged, and fails unless the data is a struct or a map without a schema.
         fields::edit(if let Side::Key = self.side { key } else { value }, |fields| match fields {
             Fields::Map(entries) => self.additions.iter().try_for_each(|(source, field)| {
                 // A map has no schema, and gets no entry for a null.
@@ -105,6 +106,8 @@ impl Transform for InsertField {
             Fields::Struct(row) => {
                 // With `replace.null.with.default`, the existing nulls get their defaults.
                 self.replace_null.fill(row);
+                // `with_fields` fails if the struct already has a field with a new one's name. The cache runs `derive`
+                // only for a schema that it does not have.
                 let derive = |schema: &Schema| {
                     let added = self.additions.iter().map(|(_, field)| field);
                     fields::with_fields(schema, schema.fields().iter().chain(added).cloned().collect())

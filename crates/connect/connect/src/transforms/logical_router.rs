@@ -67,23 +67,31 @@ fn is_row(field: &Field) -> bool {
 }
 
 impl Transform for LogicalRouter {
+    /// Moves the record to the merged topic, adds the shard to its key, and renames its schemas. A record whose topic
+    /// does not match `topic.regex`, or whose new topic would be empty, passes unchanged.
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
         let config = &self.config;
         let old = &record.topic;
+        // The cache runs the closure only for a topic that it does not have. `replace` gives `None` unless the whole
+        // topic matches.
         let route = self.routes.get(old, || {
             let topic = self.topic.replace(old, config.text("topic.replacement"))?.filter(|topic| !topic.is_empty());
             let shard = self.shard.replace(old, config.text("key.field.replacement"))?;
+            // If `key.field.regex` does not match, the key's new field has the old topic itself.
             Ok(topic.map(|topic| (topic.into(), shard.unwrap_or_else(|| old.to_string()).into())))
         })?;
         let Some((topic, shard)) = route else { return Ok(Verdict::Keep) };
 
-        // Debezium names schemas after their topic, so all shards get the names of the merged topic.
+        // Debezium names schemas after their topic, so all shards get the names of the merged topic. `avro_name` turns
+        // all but letters, digits and `_.` into underscores. `with_fields` fails for a repeated field name, and returns
+        // a required schema.
         let rename = |schema: &Schema, suffix: &str, members: Vec<Field>| {
             let name = format!("{topic}.{suffix}");
             let name = if config.text("schema.name.adjustment.mode") == "avro" { avro_name(&name, "_.") } else { name };
             Ok::<_, Error>(fields::with_fields(schema, members)?.with_optional(schema.optional).named(name))
         };
 
+        // `edit` leaves a null key as it is. A map is a key without a schema.
         fields::edit(&mut record.key, |key| {
             match (key, &self.field) {
                 (Fields::Struct(key), field) => {
@@ -93,13 +101,15 @@ impl Transform for LogicalRouter {
                     // The value is added only if the schema has gained the field.
                     key.values.extend(field.as_ref().map(|_| Value::from(shard)));
                 }
+                // An existing entry is overwritten, with a warning about the configuration key `FIELD`.
                 (Fields::Map(key), Some(name)) => fields::insert(key, name, shard.into(), config.warnings(), FIELD),
                 (Fields::Map(_), None) => {}
             }
             Ok(())
         })?;
 
-        // An envelope is Debezium's change event. It and the rows in it get the new schema names.
+        // An envelope is Debezium's change event, recognized by a schema name that ends in `.Envelope`. It and the rows
+        // in it get the new schema names.
         if let Value::Struct(event) = &mut record.value.value
             && fields::is_envelope(&event.schema)
         {
@@ -110,6 +120,7 @@ impl Transform for LogicalRouter {
                 }
                 rename(old, "Envelope", members)
             })?;
+            // Each struct value carries its own schema, which must agree with the envelope's.
             for (field, value) in schema.fields().iter().zip(&mut event.values).filter(|(field, _)| is_row(field)) {
                 if let Value::Struct(row) = value {
                     row.schema = field.schema.clone();

@@ -55,8 +55,9 @@ impl MaskField {
 
 impl Transform for MaskField {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
-        // `edit` passes the fields of the record's key or value. `expected` warns of a missing entry, and adds it as
-        // null.
+        // `edit` passes the fields of the record's key or value, which must be a struct or a map without a schema. It
+        // skips a null, and fails for any other value. `expected` adds a missing entry to a map as null. A missing
+        // field gets a warning that names the configuration key `fields`.
         fields::edit(self.side.of(record), |fields| match fields {
             Fields::Map(entries) => self
                 .names

@@ -44,6 +44,8 @@ enum Constructor {
 
 type Keys = fn() -> Vec<Key>;
 
+/// Each transform's name, configuration keys and constructor. The argument of `logical_router::keys` is the default
+/// name of the key's new field.
 const TRANSFORMS: &[(&str, Keys, Constructor)] = &[
     ("Cast", cast::keys, KeyOrValue(cast::new)),
     ("DropHeaders", headers::drop_keys, Record(headers::new_drop)),
@@ -87,10 +89,12 @@ const TRANSFORMS: &[(&str, Keys, Constructor)] = &[
     ("io.confluent.connect.transforms.TombstoneHandler", confluent::tombstone_keys, Record(confluent::new_tombstone)),
 ];
 
-/// Adds the built-in transforms and predicates.
+/// Adds the built-in transforms and predicates to the worker's plugins. Each is registered under the name of the Java
+/// class that it replaces, which is how a connector's configuration selects it.
 pub(crate) fn register(plugins: &mut Plugins) {
     for &(name, keys, constructor) in TRANSFORMS {
         let class = if name.contains('.') { name.to_owned() } else { format!("{PACKAGE}.{name}") };
+        // A `Description` has the class name, its aliases, of which there are none here, and its configuration keys.
         match constructor {
             Record(new) => plugins.add_transform(Description::new(&class, &[], keys()), new),
             KeyOrValue(new) => {

@@ -221,12 +221,13 @@ impl NewRecordState {
 
         let rewrites = self.on_delete == OnDelete::Rewrite;
         let derive = |schema: &Schema| Plan::new(schema, &self.fields, &self.headers, rewrites);
-        // An event without a schema has no plan.
+        // The plan has the output schemas, and is cached for each input schema. An event without a schema has none.
         let plan =
             if let Value::Struct(envelope) = &event { Some(self.plans.get(&envelope.schema, derive)?) } else { None };
         for (index, header) in self.headers.iter().enumerate() {
             let schema = plan.and_then(|plan| plan.headers[index].clone());
             let value = header.value(&event).cloned();
+            // A header is left out only if neither the event nor its schema has that part.
             if schema.is_some() || value.is_some() {
                 record
                     .headers
@@ -243,7 +244,8 @@ impl NewRecordState {
 
         let row = take_field(&mut event, if is_delete { "before" } else { "after" });
         route(record, &row, self.route_by.as_deref())?;
-        // Such a delete keeps a null value. With `OnDelete::Tombstone` it also has no schema.
+        // A delete that is not rewritten, or that lacks the old row, keeps the null value that `take` has left. With
+        // `OnDelete::Tombstone` it also has no schema.
         if is_delete && (!rewrites || row.is_null()) {
             record.value.schema = plan.filter(|_| self.on_delete != OnDelete::Tombstone).map(|plan| plan.row.clone());
             return Ok(Verdict::Keep);
@@ -253,13 +255,14 @@ impl NewRecordState {
         fields::edit(&mut record.value, |fields| {
             match (fields, plan) {
                 (Fields::Struct(row), Some(plan)) if row.values.len() == plan.row.fields().len() => {
-                    // With `replace.null.with.default`, the row's nulls get their defaults.
+                    // `fill` applies `replace.null.with.default`. In the other modes, the row keeps its nulls.
                     if rewrites {
                         self.replace_null.fill(row);
                     }
                     row.values.extend(added.into_iter().map(|(_, value)| value));
                     row.schema = plan.result.clone();
                 }
+                // `insert` warns under the key `add.fields.prefix` if it overwrites a value of the row.
                 (Fields::Map(row), None) => added
                     .into_iter()
                     .for_each(|(name, value)| fields::insert(row, &name, value, &self.warnings, "add.fields.prefix")),
@@ -281,6 +284,7 @@ impl NewRecordState {
                     let is_listed = |field: &Field| names.iter().any(|name| name.as_str() == Some(&field.name));
                     // Removing a required field would make the schema incompatible with the earlier one.
                     let stays = |field: &Field| !is_listed(field) || (self.keeps_required && !field.schema.optional);
+                    // A projection drops the fields for which the closure returns `None`.
                     Projection::new(&row.schema, |field| stays(field).then(|| field.name.clone()))?.apply(row);
                 }
             }

@@ -174,12 +174,15 @@ impl EventRouter {
         Some(ms)
     }
 
-    /// Sets all parts of the record but its timestamp.
+    /// Sets the record's topic, key, partition and value from the inserted `row`, and adds the headers. `self.column`
+    /// returns the schema and the value of the column that a configuration key names.
     fn route(&mut self, row: &Struct, record: &mut Record) -> Result<()> {
         let data = |(schema, value): (Schema, Value)| Data::new(schema, value);
         let (_, Value::String(route)) = self.column(row, ROUTE)? else {
             return Err(Error::data(format!("`{ROUTE}`: the column must have a string that is not null")));
         };
+        // The topic is cached for each route. `replace` returns `None` unless the whole route matches, and the route
+        // itself is then the topic.
         record.topic = self.topics.get(&route, || {
             let topic = self.pattern.replace(&route, self.config.text("route.topic.replacement"))?;
             Ok(topic.unwrap_or_else(|| route.to_string()).into())
@@ -193,10 +196,12 @@ impl EventRouter {
         let payload = self.column(row, PAYLOAD)?;
         let is_empty = payload.1.is_null() || payload.1.as_str().is_some_and(|text| text.trim().is_empty());
         let expander = self.expander.as_mut().filter(|_| !is_empty);
-        // A payload that cannot be expanded stays as it is.
+        // The expander parses a JSON string into a struct. A payload that it cannot parse stays as it is.
         let payload =
             expander.and_then(|expander| expander.expand(self.config.text(PAYLOAD), &payload.1)).unwrap_or(payload);
 
+        // The envelope is a struct that becomes the record's value, with the payload and further columns as its fields.
+        // It is used if any column has that placement, even if this row lacks the column.
         let mut envelope = Vec::new();
         for addition in
             self.additional.iter().filter(|addition| !self.ignores_missing || row.get(&addition.column).is_some())
@@ -248,6 +253,8 @@ impl Transform for EventRouter {
             // Structs other than Debezium's change events, such as heartbeats, pass unchanged.
             Value::Struct(_) => return Ok(Verdict::Keep),
             _ => {
+                // A warning is filed under a config key, here the transform's `type`, and only the first for a key
+                // counts.
                 self.config.warnings().warn("type", "a record was not routed, because it is no struct with a schema");
                 return Ok(Verdict::Keep);
             }

@@ -8,7 +8,9 @@ use super::PACKAGE;
 use super::routers::TopicCache;
 use crate::plugins::{Built, Plugins};
 
+/// Adds Kafka's three predicates under their Java class names. Each closure builds one from its configuration.
 pub(super) fn register(plugins: &mut Plugins) {
+    // The empty slice means that these classes have no aliases.
     let describe = |name: &str, keys| Description::new(&format!("{PACKAGE}.predicates.{name}"), &[], keys);
     let name = Key::new("name", KeyType::String, "The name of the header.").required();
     plugins.add_predicate(describe("HasHeaderKey", vec![name]), |config| {
@@ -45,6 +47,7 @@ struct TopicNameMatches {
 
 impl Predicate for TopicNameMatches {
     fn test(&mut self, record: &Record) -> Result<bool> {
+        // The cache runs the regular expression only for a topic that it does not have yet.
         self.topics.get(&record.topic, || self.pattern.matches(&record.topic))
     }
 }

@@ -51,6 +51,8 @@ impl Rules {
         self.renames.iter().rfind(|(old, _)| old == name).map(|(_, new)| new)
     }
 
+    /// Plans the change for all structs of a schema. The closure returns a field's name in the result, or `None` to
+    /// remove the field.
     fn project(&self, schema: &Schema) -> Result<Projection> {
         Projection::new(schema, |field| {
             self.keeps(&field.name).then(|| self.new_name(&field.name).unwrap_or(&field.name).clone())
@@ -60,7 +62,8 @@ impl Rules {
     /// Removes and renames the entries of a map.
     fn apply(&self, entries: &mut Entries, warnings: &Warnings) {
         entries.retain_mut(|(key, _)| {
-            // No list can name such a key, so it stays unless an include list restricts the fields.
+            // The lists cannot name a key that is not a string, so its entry stays unless `include` restricts the
+            // fields.
             let Value::String(name) = key else { return self.include.is_empty() };
             let stays = self.keeps(name);
             if let Some(new) = self.new_name(name) {
@@ -68,7 +71,7 @@ impl Rules {
             }
             stays
         });
-        // If a new name exists already, the later field counts.
+        // If a rename has left several entries with one name, only the last stays, and the user gets a warning.
         for (_, new) in &self.renames {
             while let Some(first) = fields::position(entries, new)
                 && fields::position(&entries[first + 1..], new).is_some()
@@ -85,6 +88,7 @@ struct ReplaceField {
     rules: Rules,
     replace_null: ReplaceNull,
     warnings: Warnings,
+    /// The projection for each schema that has occurred.
     plans: SchemaCache<Projection>,
 }
 

@@ -37,7 +37,7 @@ struct SetSchemaMetadata {
 
 impl Transform for SetSchemaMetadata {
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
-        // `side` selects the record's key or its value.
+        // `side` selects the record's key or its value. `Verdict::Keep` passes the record on to the next stage.
         let data = self.side.of(record);
         let Some(schema) = &mut data.schema else {
             let missing = || Error::data("the record has no schema; use a converter that provides one");
@@ -49,6 +49,7 @@ impl Transform for SetSchemaMetadata {
             let version = self.version.or(old.version);
             Ok(old.clone().with(|parts| (parts.name, parts.version) = (name, version)))
         };
+        // The cache calls `derive` only for an input schema that it does not have.
         *schema = self.schemas.get(schema, derive)?.clone();
 
         // The schema's name decides its logical type, such as a date. The value must follow if that changes.

@@ -32,6 +32,7 @@ pub(super) fn keys() -> Vec<Key> {
 }
 
 pub(super) fn new(config: &Config, side: Side) -> Built<dyn Transform> {
+    // `get` returns `None` for an empty value, so the default of `format` and of `field` counts as not set.
     let format =
         config.get("format").map(DatePattern::new).transpose().map_err(|error| ConfigError::new("format", error))?;
     let target = match config.text("target.type") {
@@ -94,6 +95,7 @@ impl Conversion {
         let ms = match &*value {
             Value::Null => return Ok(()),
             Value::String(text) => {
+                // As in Java, the parser accepts the mistakes that `INEXACT_TEXT` lists, so they only cause a warning.
                 let (ms, is_exact) = format()?.parse_checked(text, &TimeZone::UTC)?;
                 if !is_exact {
                     self.warnings.warn("format", INEXACT_TEXT);
@@ -112,6 +114,8 @@ impl Conversion {
             }
         };
 
+        // A date counts days since 1970, and a time milliseconds since midnight. The Euclidean division keeps both
+        // right before 1970.
         *value = match (self.logical, &self.target.kind) {
             (Some(Logical::Date), _) => Value::Date(ms.div_euclid(DAY_MS).try_into().map_err(out_of_range)?),
             (Some(Logical::Time), _) => Value::Time(ms.rem_euclid(DAY_MS) as i32),
@@ -152,6 +156,7 @@ impl Transform for TimestampConverter {
         let Some(name) = self.field.as_ref().filter(|_| !data.value.is_null()) else {
             self.conversion.apply(&mut data.value)?;
             if let Some(schema) = &mut data.schema {
+                // The cache calls `derive` only for a schema that it does not have.
                 *schema = self.schemas.get(schema, derive)?.clone();
             }
             return Ok(Verdict::Keep);

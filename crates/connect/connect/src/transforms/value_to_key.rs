@@ -13,6 +13,7 @@ pub(super) fn keys() -> Vec<Key> {
 }
 
 pub(super) fn new(config: &Config) -> Built<dyn Transform> {
+    // An empty list is an error.
     let names = fields::some_names(config, "fields")?;
     let map_order = hash_map_order(&names);
     let replace_null = ReplaceNull::new(config);
@@ -46,7 +47,7 @@ struct ValueToKey {
     map_order: Vec<Text>,
     replace_null: ReplaceNull,
     warnings: Warnings,
-    /// The key's schema, and the positions of its fields in the value.
+    /// For each schema of a value: the key's schema, and the positions of its fields in the value.
     plans: SchemaCache<(Schema, Vec<usize>)>,
 }
 
@@ -57,6 +58,9 @@ fn plan(schema: &Schema, names: &[Text]) -> Result<(Schema, Vec<usize>)> {
 }
 
 impl Transform for ValueToKey {
+    /// Replaces the record's key, and leaves its value unchanged. The value must be a struct, or a map without a
+    /// schema. A configured field that a struct lacks is an error. One that a map lacks is null in the key, with a
+    /// warning.
     fn apply(&mut self, record: &mut Record) -> Result<Verdict> {
         record.key = match (&record.value.value, &record.value.schema) {
             (Value::Struct(row), _) => {
@@ -79,6 +83,7 @@ impl Transform for ValueToKey {
             }
             (value, _) => return Err(fields::no_fields(value)),
         };
+        // This transform never drops a record.
         Ok(Verdict::Keep)
     }
 }

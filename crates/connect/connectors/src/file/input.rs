@@ -44,8 +44,8 @@ pub(super) struct Follower {
     file: Option<File>,
     /// The position of the next read.
     position: u64,
-    /// It identifies the file, and its fingerprint is stored with each offset.
-    /// The start of the file, as far as the task has taken its lines.
+    /// The start of the file, as far as the task has taken its lines. It identifies the file, and its fingerprint is
+    /// stored with each offset.
     pub(super) head: Head,
     /// The fingerprint of the stored offset, until the file is opened.
     stored: Option<String>,
@@ -120,6 +120,7 @@ impl Follower {
         }
         self.compared_at = Instant::now();
         let Some(file) = &mut self.file else { return Ok(false) };
+        // `Head::read` reads the file's start, and then seeks back to the position.
         let head = Head::read(file, self.position).await.map_err(|error| failed("read", &self.name, error))?;
         Ok(!head.starts_with(&self.head.fingerprint()))
     }
@@ -127,11 +128,14 @@ impl Follower {
     /// Opens the file at the position, or returns why it cannot be read from there.
     /// `None` means that it is open.
     async fn open(&mut self) -> Result<Option<Progress>> {
+        // `resolve` fails unless the worker's configuration allows the path. `FILE` is the configuration key that its
+        // error names.
         let path = self.files.resolve(FILE, &self.name)?;
         match tokio::fs::metadata(&path).await {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Some(Progress::Missing)),
             // Opening a pipe would block a thread until another process opens it too.
             Ok(metadata) if !metadata.is_file() => return Err(not_regular(&self.name).into()),
+            // `File::open` reports any other error.
             _ => {}
         }
 
@@ -143,15 +147,18 @@ impl Follower {
             return Ok(Some(Progress::Truncated));
         }
 
+        // `Head::read` reads up to 16 KiB from the file's start, and then seeks to its second argument. The file is the
+        // same if these bytes begin with those of the stored fingerprint.
         self.head = Head::read(&mut file, 0).await.map_err(|error| failed("read", &path, error))?;
         if stored.is_some_and(|stored| !self.head.starts_with(&stored)) {
             self.report_unread();
             return Ok(Some(Progress::Replaced));
         }
 
+        // The task appends each further line to `head`, so it must end at the position.
         self.head.truncate(self.position);
-        // A position that does not follow a line end suggests another file. Apache's offsets have no fingerprint to
-        // show that.
+        // A position that does not follow a line end suggests another file. An offset that Apache Kafka's file source
+        // has stored has no fingerprint to show that.
         if let Some(before) = self.position.checked_sub(1)
             && file.seek(SeekFrom::Start(before)).await.is_ok()
             && file.read_u8().await.is_ok_and(|byte| !matches!(byte, b'\n' | b'\r'))
@@ -166,7 +173,7 @@ impl Follower {
         Ok(None)
     }
 
-    /// The stored position is in a file that the task can no longer open.
+    /// Reports that the stored position is in a replaced or truncated file, so lines after it may be lost.
     fn report_unread(&self) {
         let message = format_args!(
             "the file was replaced or truncated while the task was down; if the old file had lines after byte {}, they \

@@ -28,9 +28,11 @@ impl Connector for FileSink {
     }
 
     async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
+        // This checks that the operator allows the file, and that it is a regular file if it exists.
         super::validate(context).await
     }
 
+    /// The worker accepts the configuration despite these problems, and reports them as warnings.
     async fn advice(&self, context: &ConnectorContext) -> Vec<ConfigError> {
         Vec::from_iter(missing_directory(context).await)
     }
@@ -60,6 +62,7 @@ impl Connector for FileSink {
 /// The sink creates its file, but no directory.
 async fn missing_directory(context: &ConnectorContext) -> Option<ConfigError> {
     let file = context.config.get(FILE)?;
+    // `resolve` follows symbolic links, and fails unless the operator allows the path. `validate` reports that failure.
     let path = context.files.resolve(FILE, file).ok()?;
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty())?;
     let exists = tokio::fs::metadata(directory).await.is_ok_and(|metadata| metadata.is_dir());
@@ -135,11 +138,13 @@ impl Appender {
 
 #[async_trait]
 impl SinkTask for Appender {
+    /// Appends the value of each record as a line, with one write for the batch. The fsync is left to `flush`.
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
         if records.is_empty() {
             return Ok(());
         }
-        // The sink changes files only after an fsync, so `flush` always sees the file that has the uncommitted lines.
+        // The sink switches to a new file only after an fsync, so `flush` always sees the file that has the uncommitted
+        // lines.
         if !self.is_dirty {
             self.follow_name().await?;
         }
@@ -151,7 +156,8 @@ impl SinkTask for Appender {
             match &record.record.value.value {
                 Value::String(text) => lines.extend_from_slice(text.as_bytes()),
                 value => {
-                    // `losses` are the ways in which the text differs from the value.
+                    // `Losses::of` runs the formatting, and collects the ways in which the text differs from the value.
+                    // Each becomes a warning in the task's status.
                     let (written, losses) = Losses::of(|| write!(lines, "{value}"));
                     for loss in losses {
                         self.warnings.warn(FILE, loss);

@@ -38,6 +38,7 @@ impl Connector for FileSource {
     }
 
     async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
+        // This checks that the operator allows the file, or standard input.
         let mut errors = super::validate(context).await;
         // A transform may still change the topic.
         if context.config.list("transforms").is_empty() {
@@ -65,7 +66,9 @@ impl Connector for FileSource {
 
     async fn start(&self, context: TaskContext) -> Result<Task> {
         let ConnectorContext { config, files, .. } = &context.connector;
-        // Another worker of the group may have validated the configuration.
+        // A worker's operator decides which files, and whether standard input, connectors may read. Only `validate`
+        // checks standard input, and it may have run on another worker of the group, so it runs again here. `files`
+        // checks a file whenever it is opened.
         if config.get(FILE).is_none()
             && let Some(error) = super::validate(&context.connector).await.pop()
         {
@@ -78,6 +81,9 @@ impl Connector for FileSource {
             let partition = SourcePartition::from_iter([("filename".to_owned(), name.into())]);
             let offset = context.host.offset(&partition).await?;
             position = offset.as_ref().map_or(Ok(0), position_of)?;
+            // The follower opens the file at its first read, and continues at `position`. If the file is shorter than
+            // that, or its start does not match the `stored` fingerprint, the task reads it from the beginning. The
+            // offsets of Apache's connector have no fingerprint.
             let stored = offset.as_ref().and_then(|offset| offset.get(FINGERPRINT)?.as_str()).map(str::to_owned);
             file = Some((Follower::new(name, files.clone(), position, stored, config.warnings().clone()), partition));
         }

@@ -91,11 +91,13 @@ impl Endpoint {
         self.config.text(URL).contains("${key}") || (self.fixed_url.is_none() && self.config.routes_by_content())
     }
 
-    /// Sends a body, with retries. An error of the kind `Data` means that the server rejects this body.
+    /// Sends a body, with retries. `Error::data` means that the server rejects this body, so the worker may tolerate it
+    /// and skip the records. `Error::failed` is not the records' fault, so the worker restarts the task.
     pub(super) async fn send(&self, url: &Url, body: Bytes) -> Result<()> {
         let mut retries = self.config.count("max.retries");
         // A 401 may mean that the token has expired, so one attempt with a new token does not count as a retry.
         let mut may_renew = self.oauth.is_some();
+        // `retrying` reports each failure to the worker, which shows a lasting series in the task's status.
         let mut retrying = self.config.warnings().retrying("send a request to the server");
 
         loop {
@@ -126,6 +128,7 @@ impl Endpoint {
                         }
                         // Not Found, Gone and Locked are the record's fault only if the record has chosen the URL.
                         (404 | 410 | 423, _) if !self.names_records() => return Err(Error::failed(cause)),
+                        // Any other status rejects only this body.
                         _ => return Err(Error::data(cause)),
                     }
                 }
@@ -254,6 +257,7 @@ fn retry_after(response: &Response) -> Option<Duration> {
     Some(Duration::from_secs(seconds).min(MAX_RETRY_AFTER))
 }
 
+/// Reads the start of a response's body.
 async fn read(response: Response) -> Vec<u8> {
     http_client::read_prefix(response, MAX_RESPONSE_BYTES).await
 }

@@ -6,7 +6,8 @@ pub(super) const CONFLUENT: &str = "io.confluent.connect.http.HttpSinkConnector"
 /// The records in a request if batching is on and no size is set.
 pub(super) const BATCH_SIZE: i64 = 500;
 
-/// Keys of the originals that would change the requests or their route, with the values that are supported.
+/// Keys of Aiven's and Confluent's connectors that would change the requests or their route, with the values that are
+/// supported. An empty list supports no value.
 pub(super) const UNSUPPORTED: &[(&str, &[&str])] = &[
     ("batch.key.pattern", &[]),
     ("http.proxy.host", &[]),
@@ -14,10 +15,15 @@ pub(super) const UNSUPPORTED: &[(&str, &[&str])] = &[
     ("regex.patterns", &[]),
 ];
 
+/// The sink's keys. `default_under` sets the default for a configuration whose `connector.class` is that class.
+/// `untrimmed` keeps the white space around a value, and `ignored` accepts a key that has no effect, with this
+/// explanation.
 pub(super) fn keys() -> Vec<Key> {
     let text = |name, doc| Key::new(name, KeyType::String, doc);
     let secret = |name, doc| Key::new(name, KeyType::Password, doc);
     let number = |name, doc, range| Key::new(name, KeyType::Long, doc).within(range);
+    // The sink turns a backslash and `n` in the `batch.*` texts into a line break. `is_batched` and `is_array` decide
+    // what an unset `batching.enabled` or `batch.json.as.array` means.
     vec![
         text("http.url", "The URL. Its path and query may contain `${topic}` and `${key}`.")
             .alias("http.api.url")

@@ -1,4 +1,7 @@
 //! The HTTP sink: sends the value of each record, or of several, in a request.
+//!
+//! It accepts the keys of Aiven's and of Confluent's connector. Some defaults depend on which of the two
+//! `connector.class` names.
 
 mod endpoint;
 mod keys;
@@ -45,8 +48,11 @@ impl Connector for HttpSink {
         let config = &context.connector.config;
         // A backslash and an `n` in the configuration stand for a line break.
         let text = |key| config.text(key).replace("\\n", "\n");
+        // A batched body has a prefix, separators and a suffix. `is_array` means that these form a JSON array.
         let is_batched = keys::is_batched(config);
         let is_array = keys::is_array(config);
+        // Without `batching.enabled`, Confluent's class and a `batch.max.size` above 1 also count as batched. The
+        // default is then one record a request.
         let default_size = if config.flag("batching.enabled") { keys::BATCH_SIZE } else { 1 };
         if config.text("http.url").replace("${key}", "").replace("${topic}", "").contains("${") {
             config
@@ -82,6 +88,7 @@ impl Connector for HttpSink {
 }
 
 struct Sender {
+    /// The task's link to the Connect worker, which commits offsets and handles bad records.
     host: Arc<dyn TaskHost>,
     endpoint: Endpoint,
     batch_size: usize,
@@ -89,13 +96,16 @@ struct Sender {
     framing: [String; 3],
     /// The number of concurrent requests. A lane is a share of a batch whose records are sent in order.
     lanes: usize,
+    /// Whether tombstones are skipped. `ignore` and `log` have the same effect.
     ignores_null: bool,
+    /// Whether bad records are skipped, instead of being left to `errors.tolerance`.
     skips_rejected: bool,
     is_json: bool,
     is_array: bool,
     /// How far the records since the last flush are sent.
     done: SinkOffsets,
     warnings: Warnings,
+    /// The options for values that are written as JSON.
     json: json::Options,
 }
 
@@ -138,6 +148,7 @@ impl Sender {
     }
 
     /// Records with the same key share a lane, and so do those of a partition that have no key.
+    /// `origin` is the record as it was in Kafka, before converters and transforms.
     fn lane(&self, record: &SinkRecord) -> usize {
         let mut hasher = DefaultHasher::new();
         record.origin.key.as_ref().ok_or(&record.origin.partition).hash(&mut hasher);

@@ -1,4 +1,7 @@
 //! `MirrorCheckpointConnector`: translates the offsets of consumer groups, and commits them on the target.
+//!
+//! An offset sync is a record in which the source connector reports at which target offsets it has written a range of
+//! source offsets. A checkpoint is a record with a group's committed offset and its translation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,6 +37,7 @@ impl Connector for MirrorCheckpoint {
     }
 
     fn ineffective_keys(&self, config: &Config) -> Vec<ConfigError> {
+        // These are the keys with the prefix of a cluster or a client that no client knows.
         keys::of_no_client(config)
     }
 
@@ -54,6 +58,7 @@ impl Connector for MirrorCheckpoint {
         let filter = Filter::new(&context.config, "groups")?;
         let listed = Flow::new(context)?.admin("source")?.list_groups(&GroupFilter::default()).await;
         let listed = listed.map_err(|error| Error::failed(error).context("the source cluster"))?;
+        // The groups of a broker that has failed are missing until the next refresh.
         for (broker, error) in listed.failed.iter() {
             tracing::warn!(broker, %error, "cannot list groups");
         }
@@ -64,6 +69,7 @@ impl Connector for MirrorCheckpoint {
             consumers.map(|consumer| consumer.group_id).filter(|id| filter.selects(id)).collect();
         // A stable order keeps the tasks' configurations unchanged, so that a refresh does not restart them.
         groups.sort_unstable();
+        // This warns of each pattern in `groups` that selects no group.
         flow::warn_of_unmatched(&context.config, "groups", &groups)?;
         Ok(flow::deal(GROUPS, groups, max_tasks))
     }
@@ -84,6 +90,7 @@ impl Connector for MirrorCheckpoint {
         }
 
         let commits = !context.is_trial && flow::interval(flow.config(), "sync.group.offsets").is_some();
+        // `side` is the cluster that has the offset-syncs topic, `source` or `target`.
         let (side, topic) = flow.syncs_topic();
         let syncs =
             Syncs { consumer: flow.consumer(side)?, partition: TopicPartition::new(topic, 0), runs: BTreeMap::new() };
@@ -166,7 +173,7 @@ struct CheckpointTask {
     syncs: Syncs,
     /// The source (upstream) and target (downstream) offsets of the last checkpoint of each group and partition.
     emitted: BTreeMap<(String, TopicPartition), (i64, i64)>,
-    /// Reports failed rounds to the worker, which raises a condition if they persist.
+    /// Reports failed rounds to the worker, which reports a problem with the task if they persist.
     translating: connect_api::Retrying,
     /// The first offsets of the last round that no run covers.
     untranslated: Vec<String>,
@@ -220,10 +227,13 @@ async fn commit(target: &Admin, group: &str, mut offsets: Offsets) -> Result<()>
 
 #[async_trait]
 impl SourceTask for CheckpointTask {
+    /// Waits until the next round is due, and then translates the offsets of all of this task's groups. Returns the
+    /// checkpoints that have changed.
     async fn poll(&mut self) -> Result<SourceBatch> {
         let mut batch = SourceBatch::default();
         tokio::select! {
             () = tokio::time::sleep_until(self.due) => {}
+            // The worker wants `poll` to return, for example to stop the task.
             () = self.host.interrupted() => return Ok(batch),
         }
 
@@ -247,6 +257,7 @@ impl SourceTask for CheckpointTask {
         if let Some(offsets) = untranslated.as_ref().filter(|offsets| offsets.len() != previous_untranslated.len()) {
             tracing::warn!(?offsets, "no offset sync covers these offsets of groups, so they are not translated");
         }
+        // A detail is shown in the task's status. `None` removes it.
         self.host.set_detail("untranslated_offsets", untranslated.into());
 
         match failures.values().next() {

@@ -10,7 +10,7 @@ const DEFAULT_POLICY: &str = "org.apache.kafka.connect.mirror.DefaultReplication
 const IDENTITY_POLICY: &str = "org.apache.kafka.connect.mirror.IdentityReplicationPolicy";
 const EXCLUDED_TOPICS: &str = r"mm2.*\.internal,.*\.replica,__.*";
 
-/// Filters that are Java classes. Ignoring one would copy what it leaves out.
+/// The keys that name a Java filter class, with the supported class. Ignoring another would copy what it leaves out.
 pub(super) const UNSUPPORTED: &[(&str, &[&str])] = &[
     ("topic.filter.class", &["org.apache.kafka.connect.mirror.DefaultTopicFilter"]),
     ("group.filter.class", &["org.apache.kafka.connect.mirror.DefaultGroupFilter"]),
@@ -93,6 +93,7 @@ pub(super) fn warn_of_unmatched(config: &Config, key: &str, selected: &[String])
     if !unmatched.is_empty() {
         let remedy = format!("check the pattern, `{key}.exclude` and the source's ACLs");
         let message = format!("nothing is copied for {}; {remedy}", unmatched.join(", "));
+        // The first argument identifies the warning, so that it is reported only once.
         config.warnings().warn(&format!("{key} (missing)"), message);
     }
     Ok(())
@@ -212,13 +213,13 @@ impl Flow {
         properties.get("auto.offset.reset").is_some_and(|reset| reset.eq_ignore_ascii_case("latest"))
     }
 
-    /// The properties of a client. `kind` is `admin`, `producer` or `consumer`, and the configuration overrides
-    /// `defaults`.
+    /// The properties of a client of the cluster `side`, which is `source` or `target`. `kind` is `admin`, `producer`
+    /// or `consumer`. The connector's configuration overrides `defaults`.
     fn client(&self, side: &str, kind: &str, defaults: &[(&str, &str)]) -> Result<Properties, ConfigError> {
         let mut properties: Properties =
             defaults.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
         properties.insert("client.id".to_owned(), format!("connector-{side}-{kind}-{}", self.context.name));
-        // A later prefix overrides an earlier one.
+        // `with_prefix` removes the prefix from the keys that have it. A later prefix overrides an earlier one.
         let prefixes = [
             format!("{side}.cluster."),
             format!("{kind}."),
@@ -229,7 +230,8 @@ impl Flow {
             properties.extend(self.config().with_prefix(prefix));
         }
 
-        // `SIDE.cluster.alias` and the worker's `KIND.override.*` match these prefixes, but are no keys of this client.
+        // Two kinds of keys match these prefixes, but are not for this client: `SIDE.cluster.alias`, and
+        // `KIND.override.*`, which configures the clients that the worker creates for the connector.
         properties.retain(|key, _| key != "alias" && !key.starts_with("override."));
         if properties.get("bootstrap.servers").is_none_or(String::is_empty) {
             let key = format!("{side}.cluster.bootstrap.servers");
@@ -239,7 +241,8 @@ impl Flow {
             ));
         }
 
-        // This fails if the keys name a file or a login that the operator does not allow to connectors.
+        // This fails if the keys name a file or a login that the operator does not allow to connectors. It replaces
+        // each path by its form without symbolic links. The prefix only names the key in an error.
         connector_support::net::check_client_files(&format!("{side}.cluster."), &mut properties, &*self.context.files)?;
         Ok(properties)
     }

@@ -1,4 +1,5 @@
-//! `MirrorHeartbeatConnector`: writes the time to the topic `heartbeats`. Its copies show the delay of a flow.
+//! `MirrorHeartbeatConnector`: writes the time to the topic `heartbeats`. Its copies show the delay of a flow, which is
+//! the mirroring from one source cluster to one target cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,9 +44,11 @@ impl Connector for MirrorHeartbeat {
         let flow = Flow::new(&context.connector)?;
         // A trial run only shows sample records, and must not create the topic.
         if !context.is_trial {
+            // `create_internal` creates a compacted topic with one partition, unless it exists.
             let factor = flow.config().integer("heartbeats.topic.replication.factor");
             target::create_internal(&flow.admin("target")?, HEARTBEATS, factor).await?;
         }
+        // `interval` is `None` if heartbeats are turned off, in which case `tasks` configures no task.
         let interval = flow::interval(flow.config(), JOB).unwrap_or(Duration::from_secs(1));
         Ok(Task::Source(Box::new(HeartbeatTask { host: context.host, flow, interval, due: Instant::now() })))
     }
@@ -63,6 +66,7 @@ impl SourceTask for HeartbeatTask {
     async fn poll(&mut self) -> Result<SourceBatch> {
         tokio::select! {
             () = tokio::time::sleep_until(self.due) => self.due = Instant::now() + self.interval,
+            // The worker wants `poll` to return before the next heartbeat is due.
             () = self.host.interrupted() => return Ok(SourceBatch::default()),
         }
         let now_ms = jiff::Timestamp::now().as_millisecond();

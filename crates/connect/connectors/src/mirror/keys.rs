@@ -24,10 +24,12 @@ pub(super) fn describe(name: &str, alias: &str, own: Vec<Key>) -> Description {
         None => key,
     });
 
+    // `flow::keys` adds the keys that all three connectors have.
     let mut description = Description::new(&class, &[alias], flow::keys(own));
-    // `other_keys` are accepted without a warning about an unknown key.
+    // `other_keys` are accepted without a warning about an unknown key. `also_reads` adds to them too.
     let shared = [source(), checkpoint(), heartbeat()].into_iter().flatten();
     description.other_keys.extend(shared.flat_map(|key| key.aliases.into_iter().chain([key.name])));
+    // These name filters that are Java classes, of which only the default ones are supported.
     description.other_keys.extend(flow::UNSUPPORTED.iter().map(|(key, _)| key.to_string()));
     for side in ["", "source.", "target."] {
         description.other_keys.extend(CLIENTS.map(|client| format!("{side}{client}*")));
@@ -46,7 +48,8 @@ pub(super) fn own_defaults() -> impl Iterator<Item = (String, String)> {
     keys.filter_map(|key| Some((key.name, key.default?))).chain([isolation])
 }
 
-/// The keys with the prefix of a cluster or a client that no client knows.
+/// A warning for each key that has the prefix of a cluster or a client, but that none of the consumer, the producer and
+/// the admin client uses. The prefixes are removed first, as from `source.consumer.max.poll.records`.
 pub(super) fn of_no_client(config: &Config) -> Vec<ConfigError> {
     let check = |key: &String| {
         let sides = ["source.cluster.", "target.cluster.", "source.", "target."];
@@ -58,7 +61,9 @@ pub(super) fn of_no_client(config: &Config) -> Vec<ConfigError> {
         if name == "alias" || name.starts_with("override.") {
             return None;
         }
-        // Each kind of client parses the key with an empty value. One that fails or gives no warning knows the key.
+        // Each kind of client parses the key with an empty value, and returns its warnings as the second result. One
+        // that fails or gives no warning knows the key, and `?` then reports nothing. The address only fills a required
+        // key.
         let pairs = [("bootstrap.servers", "localhost:9092"), (name, "")];
         let warnings = [
             ConsumerConfig::from_properties(pairs).ok()?.1.pop()?,

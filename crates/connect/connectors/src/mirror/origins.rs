@@ -34,10 +34,12 @@ pub(super) struct Origins {
 }
 
 impl Origins {
+    /// Reads the ids from the source cluster. Fails if a topic cannot be described.
     pub(super) async fn new(admin: Admin, topics: impl Iterator<Item = String>) -> Result<Origins> {
         let mut topic_ids = BTreeMap::new();
         for (name, described) in admin.describe_topics(topics.collect::<Vec<_>>()).await {
             let id = described.map_err(|error| Error::failed(error).context(&name))?.id;
+            // A broker without topic ids gives the id zero, and the topic then gets no entry.
             topic_ids.extend((!id.is_zero()).then_some((name, id)));
         }
         let mut cluster_id = String::new();
@@ -112,6 +114,7 @@ pub(super) async fn watch_copies(target: Admin, names: BTreeSet<String>, warning
 pub(super) fn report_deleted_copy(warnings: &Warnings, name: &str) {
     let message = "the copy was deleted, and the new one lacks the records before the stored offsets; to copy them \
         again, stop the connector, delete the copy and reset the offsets of its source";
-    // The worker shows this difference until a user dismisses it. `None` names no table that a snapshot could repair.
+    // `copy_differs` shows the message under this key until a user dismisses it. `None` means that no snapshot of a
+    // table could repair the difference.
     warnings.copy_differs(&format!("{name} (deleted)"), None, message);
 }

@@ -103,7 +103,8 @@ fn with_later_ports(listeners: &str, index: usize) -> String {
     shifted.collect::<Vec<_>>().join(",")
 }
 
-/// The worker and the connectors of one flow. `index` is the flow's position among all pairs of clusters.
+/// The worker and the connectors of one flow, which is the replication from `source` to `target`. `index` is the flow's
+/// position among all pairs of clusters.
 fn worker(file: &Properties, clusters: &[&str], index: usize, source: &str, target: &str) -> MirrorWorker {
     let name = format!("{source}->{target}");
     let flow = under(file, &format!("{name}."));
@@ -120,11 +121,11 @@ fn worker(file: &Properties, clusters: &[&str], index: usize, source: &str, targ
     ]);
     worker.extend(beginning_with(file, &WORKER_PREFIXES));
     worker.extend(cluster(file, target));
-    // This precedes the flow's keys, so that a flow's own `listeners` keep their ports.
+    // The ports are shifted before the flow's keys are applied, so that a flow's own `listeners` keep their ports.
     worker.entry("listeners".to_owned()).and_modify(|listeners| *listeners = with_later_ports(listeners, index));
     worker.extend(beginning_with(&flow, &WORKER_PREFIXES));
-    // A worker's producers, consumers and admins do not inherit its own security keys.
-    // The slice skips `bootstrap.servers`.
+    // A worker's producers, consumers and admins do not inherit its security keys, so each gets a prefixed copy. The
+    // slice skips `bootstrap.servers`.
     for (key, value) in beginning_with(&worker, &CLIENT_PREFIXES[1..]) {
         for client in ["producer", "consumer", "admin"] {
             worker.entry(format!("{client}.{key}")).or_insert_with(|| value.clone());
@@ -137,7 +138,10 @@ fn worker(file: &Properties, clusters: &[&str], index: usize, source: &str, targ
         let is_of_worker = CLIENT_PREFIXES.iter().chain(&WORKER_PREFIXES).any(|prefix| key.starts_with(prefix));
         !is_of_cluster && !is_of_worker && !key.contains("->") && key != "clusters"
     };
+    // A connector is enabled by default, but a flow copies records only if the file enables it.
     let mut shared = owned([("enabled", "false"), ("source.cluster.alias", source), ("target.cluster.alias", target)]);
+    // Vltava's connectors have some defaults of their own, which apply only under their short names. These run under
+    // Apache's class names, so those defaults are set explicitly.
     shared.extend(super::keys::own_defaults());
     let is_of_connector = |(key, _): &(String, String)| !WORKER_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
     shared.extend(file.clone().into_iter().filter(|(key, _)| is_shared(key)));
@@ -147,7 +151,8 @@ fn worker(file: &Properties, clusters: &[&str], index: usize, source: &str, targ
     }
     shared.extend(flow.into_iter().filter(is_of_connector));
 
-    // The operator has written the connectors' keys, so they may use the process's role or keytabs with these servers.
+    // A connector may use the worker's AWS role or keytabs only with the brokers in this key. The same file configures
+    // the worker and its connectors, so all of their brokers are allowed by default.
     let servers = shared.iter().filter(|(key, _)| key.ends_with("bootstrap.servers")).map(|(_, list)| list.as_str());
     worker.entry("vltava.allowed.login.servers".to_owned()).or_insert_with(|| servers.collect::<Vec<_>>().join(","));
 

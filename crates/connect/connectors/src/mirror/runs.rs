@@ -39,13 +39,15 @@ impl Slots {
     /// Chooses the slot of the run `new`. `last` is the task's previous run of the partition, if it has one.
     pub(super) fn advance(&mut self, last: Option<Run>, new: Run) {
         if last.is_none_or(|last| new.upstream <= last.upstream || new.downstream <= last.downstream) {
-            // This run may invalidate earlier ones, so it gets a slot that is not reused.
+            // The task has just started, or the offsets have gone back. This run may replace earlier ones
+            // (`Runs::add`), so compaction must not remove it. Its slot is its source offset, which the rotation below
+            // never uses.
             self.number = new.upstream;
             self.current = new.upstream;
             return;
         }
-        // Every second run is in ring 0, every fourth in ring 1, and so on.
-        // A ring reuses its slots in rotation, so a higher ring keeps fewer runs, but for longer.
+        // The other runs go into rings of `size` slots, which are reused in rotation. Every second run is in ring 0,
+        // every fourth in ring 1, and so on. So a higher ring is sparser, and reaches further back.
         self.number += 1;
         let ring = self.number.trailing_zeros();
         let size = MAX_RUNS as i64 / 2;

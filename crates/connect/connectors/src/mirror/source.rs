@@ -32,6 +32,7 @@ impl Connector for MirrorSource {
         keys::describe("MirrorSourceConnector", "mirror-source", keys::source())
     }
 
+    /// Lists the keys that have the prefix of a cluster or a client, but that no client knows.
     fn ineffective_keys(&self, config: &Config) -> Vec<ConfigError> {
         keys::of_no_client(config)
     }
@@ -42,10 +43,13 @@ impl Connector for MirrorSource {
 
     async fn validate(&self, context: &ConnectorContext) -> Vec<ConfigError> {
         let mut errors = Flow::validate(context);
+        // `patterns` fails if an item of the list is not a valid regular expression.
         errors.extend(context.config.patterns("config.properties.exclude").err());
         errors
     }
 
+    /// Lists the partitions of the topics that the flow copies, and distributes them among the tasks. A `Flow` is the
+    /// replication from the source cluster to the target cluster.
     async fn tasks(&self, context: &ConnectorContext, max_tasks: usize) -> Result<Vec<Properties>> {
         if !context.config.flag("enabled") {
             return Ok(Vec::new());
@@ -132,17 +136,20 @@ struct CopyTask {
 }
 
 impl CopyTask {
-    /// Positions the consumer after the stored offsets, creates the missing copies, and starts the periodic jobs.
+    /// Positions the consumer after the stored offsets, creates the missing copies, and starts the periodic jobs. A
+    /// copy is the topic in the target cluster that receives a source topic's records.
     async fn start(context: TaskContext) -> Result<CopyTask> {
         let flow = Flow::new(&context.connector)?;
         let config = flow.config();
         let has_isolation = config.properties().keys().any(|key| key.ends_with(".isolation.level"));
-        // Only a configuration under Apache's class name would expect Apache's default.
+        // This connector defaults to `read_committed`, and Apache's MirrorMaker to `read_uncommitted`. A configuration
+        // with Apache's class name, and not the short `mirror-source`, may expect the latter.
         if !has_isolation && config.text("connector.class").contains("MirrorSource") {
             let message = "read_committed is used, because Apache's default copies aborted records; set the key";
             config.warnings().warn("source.consumer.isolation.level", message);
         }
 
+        // Each assigned partition is written as `TOPIC-NUMBER`.
         let parse = |name: &String| {
             name.rsplit_once('-').and_then(|(topic, number)| Some(TopicPartition::new(topic, number.parse().ok()?)))
         };
@@ -163,15 +170,20 @@ impl CopyTask {
                 ("topic".to_owned(), (*source.topic).into()),
             ]);
             let stored = context.host.offset(&offset_key).await?;
+            // A stored offset includes the ids of its topic and cluster. They show whether it is from this topic, from
+            // an earlier one with its name (`Recreated`), or from another cluster. The last case only gets a report,
+            // because this cluster may be a mirror with the same offsets.
             let origin = stored.as_ref().map_or(Origin::Same, |stored| origins.of(&source.topic, stored));
             report_origin(config.warnings(), &source.topic, &origin);
             let last = stored.as_ref().and_then(last_copied);
             resumed.extend(last.filter(|last| *last >= 0).map(|_| flow.copy_name(&source.topic)));
 
-            // The value to store again, if the stored offset lacks the topic's current id.
+            // A stored offset that lacks the topic's current id (`is_outdated`) is stored again with that id and this
+            // value. `starts_at_end` means that the source consumer has `auto.offset.reset=latest`.
             let last_to_store = match origin {
-                // -1 means that nothing is copied yet. A task that starts at the end would then skip the new records
-                // after a restart, so it keeps the old offset.
+                // -1 means that nothing is copied yet. With -1, a task that starts at the end would skip the new
+                // records after a restart. So it keeps the old offset, whose id makes a restart read from the
+                // beginning.
                 Origin::Recreated => (!flow.starts_at_end()).then_some(-1),
                 _ => last,
             };
@@ -205,10 +217,12 @@ impl CopyTask {
         // A trial run only shows sample records, and must change nothing in either cluster.
         if !context.is_trial {
             let created = Copies::new(&flow, sources.iter().map(|source| &*source.topic))?.create().await?;
+            // A copy that was missing although it has had records was deleted, and those records are not copied again.
             for name in created.iter().filter(|name| resumed.contains(*name)) {
                 origins::report_deleted_copy(config.warnings(), name);
             }
             let copies = partitions.iter().map(|partition| partition.name.to_string()).collect();
+            // This job reports the copies that are deleted while the task runs.
             jobs.spawn(origins::watch_copies(flow.admin("target")?, copies, config.warnings().clone()));
             start_jobs(&flow, &sources, &mut jobs)?;
             jobs.spawn(watch_source(consumer.admin().clone(), config.warnings().retrying("reach the source cluster")));
@@ -285,8 +299,8 @@ impl CopyTask {
         if first > offset {
             let reason = "the source deleted the records before they were copied";
             let message = format_args!("{partition} from offset {offset} to {first}: {reason}");
-            // The worker shows this difference until a user dismisses it. `None` names no table that a snapshot could
-            // repair.
+            // `copy_differs` shows the message under this key until a user dismisses it. `None` means that no snapshot
+            // of a table could repair the difference.
             self.warnings.copy_differs(&format!("{} (gap)", partition.topic), None, message);
             self.host.skip_at(&format_args!("{partition} at offset {offset}"), first.abs_diff(offset), reason);
         } else {
@@ -329,6 +343,7 @@ impl SourceTask for CopyTask {
 
         // The wait ends in time for the next offset sync or the next check of the topic ids.
         let timeout = self.next_sync.map_or(self.origins.due, |due| due.min(self.origins.due)) - Instant::now();
+        // `interrupted` completes when the worker wants this poll to return.
         let polled = tokio::select! {
             biased;
             polled = self.consumer.poll(timeout) => polled,
@@ -346,7 +361,7 @@ impl SourceTask for CopyTask {
                 self.rewind(partition, offset).await
             }
             // The source's log has diverged below the position, as after an unclean election. The copy continues from
-            // `end`.
+            // `end`, where the logs diverge. If the leader has not reported that offset, the task fails.
             Err(ConsumerError::Truncated { partition, position, end: Some(end) }) => {
                 let message = format!(
                     "{partition} from offset {position} to {end}: the source was truncated; the copy keeps the lost records"
@@ -370,6 +385,8 @@ impl SourceTask for CopyTask {
                 self.write_run(index).await;
                 let copied = &mut self.partitions[index];
                 let run = Run { upstream, downstream, length: 1 };
+                // `advance` chooses the new run's slot, which is part of its key. It takes the previous run and the new
+                // one.
                 copied.slots.advance(copied.run.replace(run), run);
             }
             self.partitions[index].has_grown = true;
@@ -406,6 +423,7 @@ async fn sync_producer(flow: &Flow) -> Result<Option<(Producer, String)>> {
     if !flow.config().flag("emit.offset-syncs.enabled") {
         return Ok(None);
     }
+    // `side` is the cluster that has the topic: `source` or `target`.
     let (side, topic) = flow.syncs_topic();
     let factor = flow.config().integer("offset-syncs.topic.replication.factor");
     let admin = flow.admin(side)?;
@@ -442,6 +460,7 @@ fn start_jobs(flow: &Flow, sources: &[TopicPartition], jobs: &mut JoinSet<()>) -
     for (job, is_acls) in [("sync.topic.configs", false), ("sync.topic.acls", true)] {
         let (Some(interval), copies) = (flow::interval(flow.config(), job), copies.clone()) else { continue };
         let operation = if is_acls { "copy ACLs" } else { "copy topic configurations" };
+        // Unlike an outage of the source cluster, a failure of these jobs does not block the task's records.
         let mut retrying = flow.config().warnings().retrying_in_background(operation);
         jobs.spawn(async move {
             loop {

@@ -85,12 +85,14 @@ impl Copies {
         for (topic, described) in self.source.describe_topics(self.names.keys()).await {
             let partitions = described.map_err(|error| Error::failed(error).context(&topic))?.partitions.len() as i32;
             let configs = configs.remove(&topic).unwrap_or_default();
-            // `create` replaces the replication factor of 1.
+            // The replication factor 1 is a placeholder, which the free function `create` replaces.
             wanted.push(NewTopic { configs, ..NewTopic::new(&self.names[&topic], partitions, 1) });
         }
 
         let created = create(&self.target, wanted.clone(), self.config.integer("replication.factor")).await?;
         let present = self.target.describe_topics(self.names.values()).await;
+        // `partitions` is set for each wanted topic. A copy that the target fails to describe is not grown in this
+        // call.
         let grown = wanted.into_iter().filter_map(|topic| {
             let total = topic.partitions?;
             let count = present.get(&topic.name)?.as_ref().ok()?.partitions.len();

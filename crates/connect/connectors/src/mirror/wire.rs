@@ -1,7 +1,8 @@
 //! The binary records of MirrorMaker's topics.
 //!
 //! An offset sync is Apache Kafka's, with one more int64 in its key and its value: the slot and the length of a run.
-//! Apache Kafka's readers ignore them. The longer key makes compaction keep one run for each slot.
+//! Apache Kafka's readers ignore them. The slot distinguishes the runs of a partition, and compaction keeps one run for
+//! each slot.
 
 use bytes::{Buf, BufMut, Bytes};
 use connect_api::{CommittedOffset, Data, Record, Schema, TopicPartition, Type};
@@ -38,7 +39,8 @@ pub(super) fn read_sync(mut key: &[u8], mut value: &[u8]) -> Option<(TopicPartit
     (upstream >= 0 && downstream >= 0 && length > 0).then_some((partition, Run { upstream, downstream, length }))
 }
 
-/// A checkpoint: a group's offset in the source (`upstream`), and its translation for the partition `copy`.
+/// A record for the checkpoints `topic`, in MirrorMaker's format. It has a group's committed offset in the source
+/// cluster (`upstream`), and the matching offset (`downstream`) in `copy`, the partition's copy in the target cluster.
 pub(super) fn checkpoint(
     topic: &str,
     group: &str,

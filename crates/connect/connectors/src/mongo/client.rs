@@ -90,17 +90,19 @@ impl Client {
         Client::with_selection_timeout(context, None).await
     }
 
-    /// `default` limits the wait for a usable server, unless the URI has `serverSelectionTimeoutMS`.
+    /// Builds a client from the connector's configuration. `default` limits the wait for a usable server, unless the
+    /// URI has `serverSelectionTimeoutMS`.
     async fn with_selection_timeout(context: &ConnectorContext, default: Option<Duration>) -> Result<Client> {
         let config = &context.config;
         let mut uri = ConnectionString::parse(split_options(config).0).map_err(failure)?;
         #[allow(deprecated, reason = "the driver parses this option only to reject it")]
-        // A timeout of 0 means no limit.
+        // `take` hides the option from the driver, and `within` applies it instead. A timeout of 0 means no limit.
         let timeout = uri.socket_timeout.take().filter(|timeout| !timeout.is_zero()).unwrap_or(Duration::MAX);
         let mut options = ClientOptions::parse(uri).await.map_err(failure)?;
         options.server_selection_timeout = options.server_selection_timeout.or(default);
 
-        // Sockets and the token files of OIDC would escape the worker's check of paths.
+        // A connector may use only the files that the worker allows (`vltava.allowed.directories`). The driver would
+        // open a Unix socket or an OIDC token file without that check.
         let mechanism = options.credential.as_ref().and_then(|credential| credential.mechanism.as_ref());
         if mechanism == Some(&AuthMechanism::MongoDbOidc) {
             return Err(Error::fatal("MONGODB-OIDC is not supported; use SCRAM, PLAIN or MONGODB-X509"));

@@ -48,6 +48,7 @@ impl Server {
             let (tls, default_port) = match url.scheme() {
                 "tcp" | "mqtt" => (None, 1883),
                 "ssl" | "tls" | "mqtts" => {
+                    // `Verify::Full` checks both the server's certificate chain and its host name.
                     (Some(net::client_config(URI, Verify::Full, files, &*context.files).await?), 8883)
                 }
                 _ => return Err(invalid()),
@@ -101,6 +102,7 @@ impl Connection {
         let config = &context.config;
         let id = client_id(context);
         let mut connect = Connect::new(if is_trial { format!("{id}-trial") } else { id });
+        // The key's range is 1 to 65535, so the cast loses nothing.
         connect.keep_alive = config.count("mqtt.keepalive.time.interval.seconds") as u16;
         connect.clean_session = is_trial || config.flag("mqtt.clean.session.enabled");
         connect.login = config.get("mqtt.username").map(|user| Login::new(user, config.text("mqtt.password")));
@@ -138,8 +140,8 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Waits for messages. It returns none after `interrupted`.
-    /// `interrupted` completes when the worker wants the poll to return. While it waits, it sends the keep-alive pings.
+    /// Waits for messages, and sends the keep-alive pings meanwhile. It returns no messages once `interrupted`
+    /// completes, which happens when the worker wants the poll to return.
     pub(super) async fn receive(&mut self, interrupted: impl Future<Output = ()>) -> Result<Vec<Publish>> {
         let mut messages = Vec::new();
         let mut interrupted = std::pin::pin!(interrupted);
@@ -177,7 +179,7 @@ impl Connection {
     }
 
     pub(super) async fn close(&mut self) {
-        // The server notices a closed socket too.
+        // A failure is ignored, because the server also notices that the socket is closed.
         let _ = self.send([Packet::Disconnect]).await;
     }
 
@@ -195,7 +197,8 @@ impl Connection {
         match Packet::read(&mut self.input, MAX_PACKET_BYTES) {
             Ok(packet) => Ok(Some(packet)),
             Err(rumqttc::Error::InsufficientBytes(_)) => Ok(None),
-            // Each new subscription would get this message again, and the retained messages before it.
+            // A fatal error stops the task without a restart. Each new subscription would get this message again, and
+            // the retained messages before it.
             Err(rumqttc::Error::PayloadSizeLimitExceeded(bytes)) => Err(Error::fatal(format!(
                 "an MQTT packet has {bytes} bytes, and the limit is {MAX_PACKET_BYTES}; remove the message from the server"
             ))),

@@ -72,9 +72,12 @@ impl Connector for MqttSource {
         (!config.flag("mqtt.clean.session.enabled")).then(|| remedy.to_owned())
     }
 
+    /// Connects to the MQTT server, and warns if that has lost the session in which it queues messages while no task
+    /// runs.
     async fn start(&self, context: TaskContext) -> Result<Task> {
         let config = &context.connector.config;
-        // Confluent's defaults would discard what the server has queued for an existing session.
+        // Only under Confluent's class name can these keys be unset, and the first value then applies. Confluent's
+        // defaults would discard what the server has queued for an existing session.
         for (key, own, original) in [("mqtt.qos", "1", "0"), ("mqtt.clean.session.enabled", "false", "true")] {
             if config.get(key).is_none() {
                 let message =
@@ -92,6 +95,7 @@ impl Connector for MqttSource {
         // Read before the connection, which creates the session.
         let had_session = is_persistent && context.host.offset(&session).await?.is_some();
         let connection = Connection::open(&context.connector, context.is_trial).await?;
+        // `is_resumed` is the server's report that it has a session for this client id.
         if had_session && !connection.is_resumed {
             let message = "the MQTT server has lost the session, so messages from while the task was down are missing; \
                 make the server keep its sessions across restarts";
@@ -149,6 +153,7 @@ impl SourceTask for Subscription {
             return Ok(SourceBatch { offsets: vec![(session, Some(exists))], ..SourceBatch::default() });
         }
 
+        // `interrupted` completes when the worker wants this poll to return.
         let messages = self.connection.receive(self.host.interrupted()).await?;
         // A message with QoS 0 needs no acknowledgement.
         let ids: Vec<u16> =

@@ -9,7 +9,8 @@ use topic_sql::Run;
 /// How long a run continues without a poll.
 const MAX_INTERRUPTION: Duration = Duration::from_secs(3);
 
-/// A run between an interrupted poll and the next one. Dropping it cancels the query.
+/// A run between an interrupted poll and the next one. Dropping it cancels the query. The connector repeats its SQL
+/// query every `every.ms`. Each such interval is a step, and a run is the execution for one step.
 pub(super) struct InterruptedRun {
     wanted: oneshot::Sender<()>,
     holder: JoinHandle<Option<Run>>,

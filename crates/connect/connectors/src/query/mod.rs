@@ -23,9 +23,11 @@ pub(crate) struct SqlQuery;
 
 #[async_trait]
 impl Connector for SqlQuery {
+    /// The connector's names and configuration keys.
     fn description(&self) -> Description {
-        // A worker calls this when it registers its plug-ins, before a SQLite connector can open a database.
-        // The call must precede that, or all queries would share one heap limit of SQLite.
+        // The queries run in SQLite, and each gets its own memory limit only if this call precedes the process's first
+        // use of SQLite. It is made here, because a worker calls `description` when it registers its plug-ins, before
+        // any connector can open a database.
         topic_sql::prepare_heap_limits();
 
         let millis =
@@ -37,7 +39,8 @@ impl Connector for SqlQuery {
             Key::new("delay.ms", KeyType::Long, "How long after its end a step runs. The default is one second.")
                 .within(0..=Schedule::MAX_WINDOW_MS),
             Key::new("topic", KeyType::String, "The topic for the rows.").required(),
-            // The default keeps the types in the topics of the connectors that were stored without this key.
+            // The default is false, so that a connector that was stored without this key keeps writing the same JSON
+            // types to its topic.
             Key::new(
                 "typed.json",
                 KeyType::Boolean,
@@ -69,6 +72,8 @@ impl Connector for SqlQuery {
             Key::new("basic.auth.user.info", KeyType::Password, "USER:PASSWORD for the registry."),
             Key::new("bearer.auth.token", KeyType::Password, "A token for the registry."),
         ];
+        // The first name is the class, and the others are its aliases. `also_reads` names keys that the connector reads
+        // without defining them, so that they get no warning as unknown keys.
         Description::new(crate::features::SQL_QUERY_NAMES[0], &crate::features::SQL_QUERY_NAMES[1..], keys)
             .also_reads(&["schema.registry.ssl.*", "consumer.override.*"])
     }

@@ -1,6 +1,9 @@
 //! A query's position as one source offset. A worker without transactions stores different offsets at different
 //! times, and a position that is stored in part would repeat a step without its records.
 //!
+//! The query runs once after each *step* of `every.ms`, over the *window*: the records of the last `window.ms`. It
+//! reads each topic as a table, whose name starts the keys of that topic.
+//!
 //! ```json
 //! {"version": 1, "end_ms": 1769860800000, "window_ms": 7000,
 //!  "orders/id": "…", "orders/0": "120-140 2000@120 0@131", "orders/fields": "[[\"total\",\"real\"]]"}
@@ -9,9 +12,13 @@
 //! `120-140` is the first offset of the next window, and the first that has not been reported. `2000@120` is a step
 //! that ended 2000 ms before `end_ms`, with its first offset. With only `end_ms`, the query continues at that time.
 //!
+//! `orders/id` is the topic's id, and `orders/fields` has the names and types of the fields that the query uses.
+//!
 //! A partition whose timestamps are out of order also has a key such as `"orders/0/horizons": "1769860800000@144"`: the
-//! records before that time and before that offset have been reported too. While an alert fires, `firing` has the
-//! hashes of its keys, in hexadecimal.
+//! records before that time and before that offset have been reported too.
+//!
+//! An *alert* is a query that reports a row only if the previous step had none with the same key. `firing` has the
+//! hashes of the keys in its last step, in hexadecimal.
 
 use connect_api::{Error, Result, SourceOffset, SourcePartition};
 use serde_json::{Value, json};
@@ -96,6 +103,7 @@ fn add(position: &mut Position, key: &str, value: &Value) -> Option<()> {
                 fields.into_iter().map(|(name, kind)| Some((name, Type::named(&kind)?))).collect::<Option<_>>()?;
         }
         _ if member.ends_with(HORIZONS) => {
+            // `read` adds the horizons last, so a partition that has no window here makes the entry invalid.
             let partition = member.strip_suffix(HORIZONS)?.parse().ok()?;
             topic.partitions.get_mut(&partition)?.horizons = horizons(text)?;
         }

@@ -37,12 +37,16 @@ const OFFLINE_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct QueryTask {
     host: Arc<dyn TaskHost>,
     warnings: Warnings,
+    /// The client with which the query reads its topics.
     admin: Admin,
+    /// The Schema Registry client. `None` if neither the connector nor the worker configures a registry.
     registry: Option<Client>,
+    /// The SQL statement.
     text: String,
     options: Options,
-    /// Its position is that of the last batch.
+    /// When the query runs, and where it starts. Its position is that of the last batch, and `None` for a new query.
     schedule: Schedule,
+    /// The topic to which the rows are written.
     topic: Text,
     /// `None` before the first poll and after an error or an interruption.
     run: Option<Run>,
@@ -78,6 +82,9 @@ impl QueryTask {
         let stored = context.host.offset(&offsets::partition()).await?;
         schedule.position = stored.as_ref().map(offsets::read).transpose().map_err(Error::fatal)?;
 
+        // A tolerated invalid value, such as text in a sum, counts as null, whereas `skips_errors` skips a whole record
+        // that cannot be read. An alert reports a row only if the previous step had none with the same key. Untyped
+        // JSON is not converted to its schema's types, so that an existing connector keeps the types in its topic.
         let options = Options {
             tolerates_invalid_values: !config.text(super::INVALID_VALUES).eq_ignore_ascii_case("fail"),
             text_columns: config.list("text.columns").into_iter().map(str::to_owned).collect(),
@@ -89,13 +96,15 @@ impl QueryTask {
             has_untyped_json: !config.flag("typed.json"),
             ..Options::default()
         };
-        // A new query may take long to find its first position.
-        // Its first step is therefore due by the current time, so that the worker's metrics show that delay too.
+        // A new query may take long to find its first position. Its first due time is therefore computed from the
+        // current time, so that the worker's metric of the due time shows that delay too.
         let end_ms = schedule.position.as_ref().map_or_else(|| clock().now_ms(), |position| position.end_ms);
         let due_ms = Some(schedule.next_due_ms(end_ms));
         context.host.set_due_ms(due_ms);
         let mut ticks = tokio::time::interval(TICK);
+        // Ticks are awaited only during a poll. With `Delay`, those missed between two polls do not fire in a burst.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // `reader` is a client of the worker's cluster, with the credentials that a sink's consumer would have.
         Ok(QueryTask {
             warnings: config.warnings().clone(),
             admin: context.host.reader()?,
@@ -160,7 +169,7 @@ impl QueryTask {
             }
             Event::Table { topic, .. } => _ = self.inputs.insert(topic),
             Event::Columns(names) => self.columns = names,
-            // A record has its times as numbers.
+            // Times stay numbers in the output records, so it does not matter which columns have them.
             Event::TimeColumns(_) => {}
             Event::Row(values) => {
                 self.row_bytes += values.iter().map(Value::size).sum::<usize>();
@@ -257,7 +266,7 @@ impl QueryTask {
         match topics.find(|topic| topic.partitions.iter().any(|partition| partition.leader.is_none())) {
             Some(topic) => self.set_offline_input(Some(&topic.name)),
             None if described.values().all(Result::is_ok) => self.set_offline_input(None),
-            // Without an answer, the last one stands.
+            // Some topics could not be described, so the result of the previous check stays.
             None => {}
         }
     }
@@ -369,7 +378,8 @@ impl SourceTask for QueryTask {
     }
 }
 
-/// The user who has created the connector may well read the topic, so the error says who may not.
+/// Converts an authorization error. It names the connector's principal, because the user who has created the
+/// connector may be allowed to read the topic.
 async fn explain_denial(error: topic_sql::Error, admin: &Admin) -> Error {
     let principal = activity::principal(admin).await;
     let denial = activity::denial::Denial::in_error(&error.message);

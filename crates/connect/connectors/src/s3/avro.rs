@@ -55,14 +55,18 @@ pub(super) fn encode(
 /// The value in the file's shape. Fields are matched by name, so it may have another version of the schema, or none.
 fn project(shape: &Shape, value: &Value) -> Result<Value> {
     Ok(match (&shape.kind, value) {
+        // A null in a required field becomes the field's default. Without a default it stays null, for the Avro writer
+        // to reject.
         (_, Value::Null) => match shape.default.as_ref().filter(|default| !shape.optional && !default.is_null()) {
             Some(default) => {
-                // The task collects these notes of changed values, and turns them into warnings.
+                // A `Loss` records that a value was altered. The task turns these notes into warnings.
                 Loss::NullToDefault.note();
                 project(shape, default)?
             }
             None => Value::Null,
         },
+        // `Unknown` is a field in which inference has seen only nulls, and the file has a string there. Any other value
+        // in a string field is written as its JSON text.
         (Kind::Text | Kind::Unknown, _) if value.as_str().is_none() => {
             // An empty struct loses nothing as the text `{}`.
             Loss::AsText.note_if(!matches!(value, Value::Struct(row) if row.values.is_empty()));
@@ -79,6 +83,7 @@ fn project(shape: &Shape, value: &Value) -> Result<Value> {
             Value::Map(entries.collect::<Result<_>>()?)
         }
         (Kind::Record { fields, .. }, Value::Struct(_) | Value::Map(_)) => {
+            // A field that the file's shape lacks is dropped, which is a loss unless it is null.
             if let Value::Struct(row) = value {
                 let mut present = row.schema.fields().iter().zip(&row.values).filter(|(_, value)| !value.is_null());
                 Loss::DroppedField.note_if(present.any(|(own, _)| fields.iter().all(|(name, _)| *name != own.name)));
@@ -89,6 +94,7 @@ fn project(shape: &Shape, value: &Value) -> Result<Value> {
             });
             Value::Array(values.collect::<Result<_>>()?)
         }
+        // The writer could take this array for a record, so it must not pass through like the other values.
         (_, Value::Array(_)) => return Err(Error::data("an array does not fit the schema")),
         _ => value.clone(),
     })

@@ -72,6 +72,8 @@ fn store_keys() -> Vec<Key> {
     ]
 }
 
+/// The keys for the content of objects. `Key::new` takes a name, a type and the help text. Values are trimmed unless
+/// the key is `untrimmed`, which a separator needs because it may be white space.
 fn format_keys() -> Vec<Key> {
     vec![
         Key::new(
@@ -206,7 +208,7 @@ pub(super) enum Content {
 }
 
 pub(super) struct Settings {
-    /// The objects of each file.
+    /// A file is a set of records that are uploaded together. It becomes one object for each of these outputs.
     pub outputs: Vec<(Content, Format)>,
     pub partitioner: Partitioner,
     pub compatibility: Compatibility,
@@ -293,7 +295,7 @@ impl Rotation {
     }
 }
 
-/// The value of a key that becomes part of an object's last name.
+/// The value of a key that becomes part of an object's name, after the last directory.
 pub(super) fn name_part(config: &Config, key: &str) -> Result<String, ConfigError> {
     match config.text(key) {
         // S3 limits the length of a name, and a `/` would start another directory.

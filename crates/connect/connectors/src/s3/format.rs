@@ -102,11 +102,13 @@ impl Format {
                 write_json(data.schema.as_ref(), &data.value, *numeric_decimals, out)?;
                 out.push(b'\n');
             }
-            // Only a key can be null here, because the value of a tombstone is never encoded.
+            // Only a key can be null here: the value of a tombstone is never encoded, and the headers are a list.
             _ if data.value.is_null() => return Err(Error::data("Avro and Parquet files cannot contain a null key")),
+            // Parquet rows are buffered in Avro's encoding too, and converted when the file ends.
             (_, Some(layout)) => {
                 let schema = layout.avro.get_or_init(|| avro::schema(&layout.shape)).as_ref().map_err(Error::clone)?;
-                // Data with another version of the schema has no `own` schema, and is projected to the file's shape.
+                // `own` is the data's schema if that is the file's, so that the value can usually be written as it is.
+                // Data with another version of the schema gets `None`, and is first converted to the file's shape.
                 let own = data.schema.as_ref().filter(|own| **own == layout.schema);
                 avro::encode(&layout.shape, schema, own, &data.value, out)?;
             }
@@ -141,7 +143,9 @@ pub(super) fn write_json(schema: Option<&Schema>, value: &Value, numeric: bool, 
 /// The schema of a file.
 pub(super) struct Layout {
     pub schema: Schema,
+    /// The schema's shape, except that a whole row is never optional.
     shape: Shape,
+    /// The Avro schema of `shape`, which is built for the first row.
     avro: OnceLock<Result<Arc<AvroSchema>>>,
 }
 
@@ -151,7 +155,7 @@ impl Layout {
     }
 }
 
-/// Whole rows.
+/// A run of encoded rows. No row spans two blocks.
 #[derive(Default)]
 pub(super) struct Block {
     pub rows: usize,
@@ -161,6 +165,7 @@ pub(super) struct Block {
 /// The rows of one object.
 pub(super) struct Buffer {
     pub layout: Option<Arc<Layout>>,
+    /// Derives a shape from the values, for Avro or Parquet rows without a schema.
     inference: Inference,
     blocks: Vec<Block>,
     /// The length of all rows.
@@ -241,6 +246,7 @@ impl Buffer {
             let lines = Bytes::from(block.bytes);
             for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
                 row.clear();
+                // A row that was parsed from JSON has no schema of its own, hence `None`.
                 avro::encode(&shape, &schema, None, &json::parse(&lines.slice_ref(line))?, &mut row)?;
                 push_row(&mut blocks, &row);
             }

@@ -33,6 +33,7 @@ impl Inference {
 
     pub(super) fn finish(mut self) -> Shape {
         replace_empty_records(&mut self.root);
+        // A file's rows are never null, so the root is the only shape that is not optional.
         self.root.into_root()
     }
 }
@@ -41,6 +42,8 @@ impl Inference {
 /// value's level of nesting.
 fn widen(shape: &mut Shape, value: &Value, field_count: &mut usize, depth: usize) {
     shape.optional = true;
+    // `seen` is the kind that this value alone needs. An array or an object that fits the shape widens the shape's
+    // children instead, and returns early.
     let seen = match value {
         Value::Null => return,
         Value::Boolean(_) => Kind::Boolean,
@@ -77,7 +80,8 @@ fn widen(shape: &mut Shape, value: &Value, field_count: &mut usize, depth: usize
         (known, seen) if *known == seen => seen,
         _ => Kind::Text,
     };
-    // The task warns if a value other than a string is written as text, be it this one or an earlier one.
+    // `note_if` records a loss of type, of which the task warns. That happens if a value other than a string is
+    // written as text, be it this one or an earlier one. Without `was_text`, an earlier one was no string.
     Loss::AsText.note_if(shape.kind == Kind::Text && !(was_text && value.as_str().is_some()));
 }
 

@@ -1,7 +1,8 @@
 //! The S3 sink, with the keys and object names of Confluent's.
 //!
-//! A task buffers the records of each Kafka partition in a [`window`], which has one file for each directory that the
-//! [`partitioner`] chooses. All files of a window are uploaded together. [`plan`] explains exactly-once delivery.
+//! A task buffers the records of each Kafka partition in a [`window`], which has a file for each directory that the
+//! [`partitioner`] chooses, and a further one if the schema changes. All files of a window are uploaded together.
+//! [`plan`] explains exactly-once delivery.
 
 mod avro;
 mod budget;
@@ -59,8 +60,10 @@ impl Connector for S3Sink {
 
     async fn start(&self, context: TaskContext) -> Result<Task> {
         let config = &context.connector.config;
-        // All tasks of this connector in the process share the memory budget.
+        // All tasks of this connector in the process share the memory budget for their windows.
         let budget = budget::Account::open(&context.connector.name, config.count("buffer.memory.bytes"));
+        // The `Uploader` keeps the objects of a recreated topic from replacing those of the old topic. Through `host`,
+        // the task has the worker commit offsets and handle the records that it rejects.
         let task = task::S3Task::new(
             Settings::new(config)?,
             reuse::Uploader::new(Store::new(config)?, config),

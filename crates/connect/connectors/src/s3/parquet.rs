@@ -19,7 +19,7 @@ use super::shape::{Kind, Shape};
 const MAX_GROUP_BYTES: usize = 16 << 20;
 const MAX_GROUP_VALUES: usize = 500_000;
 
-/// A whole file. Rows that are not records go in a column named `value`.
+/// A whole file from blocks of encoded rows. Rows that are not records go in a column named `value`.
 pub(super) fn file(shape: &Shape, blocks: Vec<Block>, compression: Compression) -> Result<Vec<u8>> {
     let fields = match &shape.kind {
         Kind::Record { fields, .. } => fields.iter().map(|(name, shape)| schema(name, shape)).collect::<Result<_>>()?,
@@ -46,10 +46,12 @@ pub(super) fn file(shape: &Shape, blocks: Vec<Block>, compression: Compression) 
         }
     }
 
+    // The second part of the result is the content of the file's footer.
     writer.finish().map(|(file, _)| file)
 }
 
-/// The Parquet type of a field. Lists and maps get the three levels of groups that Parquet's specification requires.
+/// The Parquet type of a field. A list or a map gets the three levels that Parquet's specification requires: an outer
+/// group, a repeated group, and in that the element, or the key and the value.
 fn schema(name: &str, shape: &Shape) -> Result<TypePtr> {
     let repetition = if shape.optional { Repetition::OPTIONAL } else { Repetition::REQUIRED };
     let group = |name, repetition, logical, fields| {
@@ -58,13 +60,16 @@ fn schema(name: &str, shape: &Shape) -> Result<TypePtr> {
     };
     let is_signed = true;
     let is_adjusted_to_utc = true;
+    // The physical type says how values are stored, and the logical type how readers interpret them.
     let (physical, logical) = match &shape.kind {
         Kind::Boolean => (Physical::BOOLEAN, None),
+        // `Int` has its number of bits, which is at most 32. Only a narrower one needs a logical type.
         Kind::Int(32) => (Physical::INT32, None),
         Kind::Int(bits) => (Physical::INT32, Some(LogicalType::integer(*bits, is_signed))),
         Kind::Long => (Physical::INT64, None),
         Kind::Float => (Physical::FLOAT, None),
         Kind::Double => (Physical::DOUBLE, None),
+        // `Unknown` is a field in which only nulls were seen.
         Kind::Text | Kind::Unknown => (Physical::BYTE_ARRAY, Some(LogicalType::String)),
         Kind::Bytes => (Physical::BYTE_ARRAY, None),
         Kind::Decimal { precision, scale } => (Physical::BYTE_ARRAY, Some(LogicalType::decimal(*scale, *precision))),
@@ -87,6 +92,7 @@ fn schema(name: &str, shape: &Shape) -> Result<TypePtr> {
     };
 
     let mut builder = Type::primitive_type_builder(name, physical).with_repetition(repetition);
+    // The builder also wants the precision and the scale on the field itself, and they must equal the logical type's.
     if let Kind::Decimal { precision, scale } = shape.kind {
         builder = builder.with_precision(precision).with_scale(scale);
     }

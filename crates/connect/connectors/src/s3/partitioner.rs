@@ -8,9 +8,9 @@ use jiff::tz::TimeZone;
 
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
-/// S3 allows 1024 bytes in a key. The object's last name takes the rest.
+/// S3 allows 1024 bytes in a key. The object's name within the directory takes the rest.
 const MAX_DIRECTORY_BYTES: usize = 660;
-/// Stores that keep objects in a file system allow no longer names.
+/// Stores that keep objects in a file system limit each part of a path to this length.
 const MAX_SEGMENT_BYTES: usize = 255;
 
 pub(super) struct Partitioner {
@@ -121,8 +121,10 @@ impl Partitioner {
     }
 
     /// Replaces `out` with the record's directory, which ends with the delimiter.
+    /// `time_ms` is the result of `time`, and matters only for a time-based rule.
     pub(super) fn directory(&mut self, record: &SinkRecord, time_ms: i64, out: &mut String) -> Result<()> {
         out.clone_from(&self.prefix);
+        // The topic is that after the transforms. The partition below is the one from which the record was read.
         escape(&record.record.topic, out);
         out.push_str(&self.delimiter);
         match &self.rule {

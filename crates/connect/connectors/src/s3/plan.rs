@@ -5,7 +5,8 @@
 //! plan's clock. So it builds the same objects again, and uploads those that are missing. A fenced task cannot commit a
 //! plan, and therefore uploads nothing that its successor would not.
 //!
-//! A window holds the records of one Kafka partition that are uploaded together, with one file for each directory.
+//! A window holds the records of one Kafka partition that are uploaded together. It has a file for each directory, and
+//! a further one if the schema changes.
 
 use connect_api::CommittedOffset;
 
@@ -18,7 +19,7 @@ pub(super) struct Plan {
     pub start: i64,
     /// The offset after the last record.
     pub end: i64,
-    /// The wall-clock time of all records.
+    /// The wall-clock time at the window's first record. A replay uses it for all records.
     pub clock_ms: i64,
     /// The hash of each file's directory, and the offset in its name. Compaction may remove the record at that offset
     /// before a replay. The metadata has only as many entries as fit.
@@ -27,6 +28,7 @@ pub(super) struct Plan {
 
 impl Plan {
     /// Reads the plan in the metadata of a committed offset, or returns `None` if that has no valid plan.
+    /// `to_commit` describes the format.
     pub(super) fn parse(committed: &CommittedOffset) -> Option<Plan> {
         let start = committed.offset;
         let mut words = committed.metadata.strip_prefix(PREFIX)?.split(' ');

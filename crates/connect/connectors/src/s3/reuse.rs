@@ -54,6 +54,7 @@ impl Uploader {
         if self.overwrites {
             return Ok(Write::Plain);
         }
+        // `Same` and `Other` say whether the stored object has the same content as this one.
         match self.store.existing(object).await? {
             Existing::Other if attempt == Attempt::First => Err(reused(object, "set another `topics.dir`")),
             // In a repeated attempt, an object with other content is still from this plan, and may have records that
@@ -69,7 +70,8 @@ impl Uploader {
         }
     }
 
-    /// Uploads an object, with `If-None-Match` if `is_conditional`. Its errors are like those of [`Uploader::check`].
+    /// Uploads an object, with `If-None-Match` if `is_conditional`. The error is fatal only if the upload may replace
+    /// other records.
     pub(super) async fn upload(&self, object: &Object, attempt: Attempt, is_conditional: bool) -> Result<()> {
         if !is_conditional {
             return self.store.put(object).await;
@@ -79,9 +81,13 @@ impl Uploader {
             return Ok(());
         }
 
+        // `Same` and `Other` say whether the stored object has the same content as this one. `Unreadable` means that
+        // the sink may not read it.
         match (self.store.existing(object).await?, attempt) {
             (Existing::Same, _) => Ok(()),
             (Existing::Other, Attempt::First) => Err(reused(object, "set another `topics.dir`")),
+            // In a first attempt, the object cannot be from this plan. At offset 0, it may as well be from an old
+            // topic.
             (Existing::Unreadable, Attempt::First | Attempt::RepeatedAtStart) => {
                 Err(reused(object, &format!("set another `topics.dir`, or {GRANT} so that the sink can compare them")))
             }
@@ -91,12 +97,14 @@ impl Uploader {
                      read it. If the topic was recreated, check that it has the offsets {} to {}; {GRANT}",
                     object.name, object.first_offset, object.last_offset
                 );
-                // The worker shows this warning until a user dismisses it. `None` means that no snapshot can repair the
-                // copy.
+                // The worker shows this warning until a user dismisses it. The first argument identifies it. `None`
+                // takes the place of a table that a source could read again to repair the difference.
                 self.warnings.copy_differs("s3.bucket.name (unread)", None, message);
                 Ok(())
             }
-            // The object has been deleted meanwhile, or an earlier attempt of this plan has written it.
+            // The object has been deleted meanwhile, or an earlier attempt of this plan has written it. Unlike in
+            // `check`, it is replaced. The objects for the values, keys and headers of the same records must match, so
+            // the caller uploads all of them again if one is missing.
             (Existing::Nothing | Existing::Other, _) => self.store.put(object).await,
         }
     }

@@ -1,4 +1,5 @@
-//! The types of Avro and Parquet files, and their translation from Connect's schemas.
+//! The types of Avro and Parquet files, and their translation from Connect's schemas. For records without a schema,
+//! the types are instead inferred from the values.
 
 use connect_api::{Logical, Schema, Text, Type, Value};
 
@@ -76,10 +77,10 @@ impl Shape {
             (None, Type::Bytes) => Kind::Bytes,
             (None, Type::Array(item)) => Kind::List(Box::new(Shape::of(item))),
             (None, Type::Map(key, value)) => {
-                // Parquet requires the keys of a map.
+                // A map's key cannot be null in Parquet.
                 Kind::Map(Box::new(Shape { optional: false, ..Shape::of(key) }), Box::new(Shape::of(value)))
             }
-            // Parquet has no groups without fields.
+            // Parquet cannot store a struct without fields, so its values are written as JSON text.
             (None, Type::Struct(fields)) if fields.is_empty() => Kind::Text,
             (None, Type::Struct(fields)) => Kind::Record {
                 name: schema.name.clone(),

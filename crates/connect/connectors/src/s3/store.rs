@@ -170,6 +170,7 @@ fn client(config: &Config, retries: usize, timeout: Duration) -> Result<bucket_c
     if let Some(mut url) = url(config, "store.url")? {
         if is_virtual {
             let host = format!("{}.{}", store.bucket, url.host_str().unwrap_or_default());
+            // An IP address cannot take the bucket's name in front of it.
             let invalid = |_| ConfigError::new("s3.path.style.access.enabled", "set it to true for this store.url");
             url.set_host(Some(&host)).map_err(invalid)?;
         }
@@ -177,8 +178,9 @@ fn client(config: &Config, retries: usize, timeout: Duration) -> Result<bucket_c
     }
 
     let proxy = url(config, "s3.proxy.url")?;
-    // `private` is S3's default.
+    // `private` is S3's default, so it is not sent.
     let acl = config.get("s3.acl.canned").filter(|acl| *acl != "private");
+    // These are options of the `object_store` crate. Those without a value are left out.
     let options = [
         ("virtual_hosted_style_request", Some(if is_virtual { "true" } else { "false" })),
         ("checksum_algorithm", config.flag("s3.send.digest").then_some("sha256")),

@@ -37,7 +37,7 @@ struct Partition {
     objects: Vec<Object>,
     /// An upload of the plan may have begun.
     is_repeated: bool,
-    /// Whether the objects need conditional writes. `None` until their names are checked.
+    /// Whether the store must reject an upload to an existing name. `None` until the objects' names are checked.
     is_conditional: Option<bool>,
 }
 
@@ -133,6 +133,7 @@ impl S3Task {
 impl Writer {
     /// Buffers or rejects one record, and uploads the window if it is full afterwards.
     async fn write(&mut self, record: &SinkRecord, partition: &mut Partition, now_ms: i64) -> Result<()> {
+        // `origin` is the record as Kafka has it, and `record.record` is the result of the converters and transforms.
         let name = &record.origin.partition;
         let offset = record.origin.offset;
         // A record beyond the plan's end completes the replay, and belongs to the next window.
@@ -162,6 +163,8 @@ impl Writer {
     }
 
     /// Adds a record to the window. If the record must start a new window, it uploads the present one first.
+    /// It replaces `directory` with the record's directory in the bucket. That string is a parameter only so that its
+    /// allocation is reused.
     async fn buffer(
         &mut self,
         record: &SinkRecord,
@@ -169,6 +172,7 @@ impl Writer {
         now_ms: i64,
         directory: &mut String,
     ) -> Result<()> {
+        // `record.record.value` pairs the value with its schema. The setting applies only to a null value.
         match self.settings.tombstones {
             _ if !record.record.value.value.is_null() => {}
             Tombstones::Write => {}
@@ -185,10 +189,11 @@ impl Writer {
 
         // A replay uses the plan's clock, so that its records go to the same directories again.
         let clock_ms = partition.plan.as_ref().map_or(now_ms, |plan| plan.clock_ms);
+        // Depending on the configuration, this time is `clock_ms`, the record's timestamp or one of its fields.
         let time_ms = self.settings.partitioner.time(record, clock_ms)?;
         self.settings.partitioner.directory(record, time_ms, directory)?;
-        // The parts are the value, and the key and the headers if those are stored. `Losses::of` also returns the ways
-        // in which the conversion has changed values, which become warnings.
+        // The parts are the value, and the key and the headers if those are stored. `Losses::of` runs its closure, and
+        // also returns the ways in which conversions within it have changed values, which become warnings.
         let (parts, header_losses) = Losses::of(|| Entry::parts_of(&record.record, &self.settings));
         let entry = Entry { offset: record.origin.offset, time_ms, directory, parts };
         if partition.plan.is_none() && self.starts_window(&entry, &partition.window, now_ms) {
@@ -196,6 +201,7 @@ impl Writer {
         }
 
         let before = partition.window.memory;
+        // `add` encodes the parts into the window's files. It changes nothing if the record is invalid.
         let (added, losses) =
             Losses::of(|| partition.window.add(&entry, &self.settings, &mut self.encoder, partition.plan.as_ref()));
         added?;
@@ -269,6 +275,8 @@ impl Writer {
         };
 
         if partition.is_conditional.is_none() {
+            // `check` looks up an object's name in the bucket. It returns `Conditional` if the sink may not read there,
+            // so that the store itself must reject an overwrite.
             let mut writes = Vec::new();
             for objects in partition.objects.chunks(MAX_CONCURRENT_UPLOADS) {
                 writes.extend(try_join_all(objects.iter().map(|object| self.uploader.check(object, attempt))).await?);
@@ -351,6 +359,7 @@ impl SinkTask for S3Task {
             } else if !is_repeating {
                 return Err(rewound(record, partition.next_offset));
             }
+            // A report takes a global lock, so the task reports only after `report_interval` bytes.
             if self.writer.unreported > self.budget.report_interval() {
                 self.keep_budget().await?;
             }

@@ -1,7 +1,11 @@
 //! The records of one Kafka partition that are uploaded together.
 //!
-//! An output is a part of the records that gets objects of its own: the values, the keys or the headers. A layout is
-//! the schema of an object. A plan describes a window's upload, so that a replay builds the same objects again.
+//! An output is a part of the records that gets objects of its own: the values, the keys or the headers. A row is one
+//! record's encoded data for an output. A layout is the schema of an object. A directory is the prefix of object names
+//! that the partitioner chooses for a record.
+//!
+//! A plan describes a window's upload, and is committed before it. A task that starts at a committed plan *replays* it:
+//! it builds the same objects again, and uploads those that are missing.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -110,13 +114,14 @@ impl Window {
         self.current.get(entry.directory).is_some_and(|index| !self.accepts(*index, entry, settings))
     }
 
-    /// Whether the file at `index` can take the schemas of all the entry's parts.
+    /// Whether the file at `index` can take the schemas of all the entry's parts. `compatibility` can also admit older
+    /// or newer versions of the file's schema.
     fn accepts(&self, index: usize, entry: &Entry<'_>, settings: &Settings) -> bool {
         let mut pairs = self.files[index].buffers.iter().zip(&entry.parts);
         pairs.all(|(buffer, data)| buffer.accepts(data, settings.compatibility))
     }
 
-    /// Adds a record, or changes nothing if the record is invalid. `plan` is the plan that the window replays.
+    /// Adds a record, or changes nothing if the record is invalid. `plan` is `None` unless this is a replay.
     pub(super) fn add(
         &mut self,
         entry: &Entry<'_>,
@@ -149,6 +154,7 @@ impl Window {
         let plan = plan.filter(|_| last_file.is_none());
         let index = open.unwrap_or_else(|| self.start_file(entry, fresh, plan));
         let file = &mut self.files[index];
+        // The file's share of the total is subtracted here, and added again once the file has grown.
         self.memory -= file.memory();
         for (at, ((_, format), data)) in outputs() {
             file.buffers[at].push(format, &data.value, &encoder.rows[at]);

@@ -42,6 +42,7 @@ pub(super) struct Writer {
     pub server: Server,
     pub config: Config,
     pub host: Arc<dyn TaskHost>,
+    /// The partitions whose records may have been written already.
     pub replays: Replays,
     /// The number of requests in doubt before the present batch. Such a request got no result, so the server may still
     /// execute it.
@@ -62,9 +63,9 @@ fn is_malformed(response: &Response) -> bool {
 }
 
 impl Writer {
-    /// A record that the sink's own keys tolerate also goes to the dead letter queue, if the worker tolerates it.
-    /// `is_tolerated` says that those keys allow skipping it. Otherwise `errors.tolerance` decides whether the task
-    /// fails.
+    /// Rejects or skips a record that cannot be written. `is_tolerated` says that the sink's own keys allow skipping
+    /// it. Otherwise `errors.tolerance` decides whether the task fails. With `errors.tolerance=all`, a tolerated record
+    /// is rejected too, so that it reaches the dead letter queue.
     pub(super) async fn reject(&self, record: &SinkRecord, error: Error, is_tolerated: bool) -> Result<()> {
         if !is_tolerated || self.config.text("errors.tolerance").trim().eq_ignore_ascii_case("all") {
             return self.host.reject(record, error).await;
@@ -98,9 +99,9 @@ impl Writer {
                 .take(count)
                 .any(|operation| matches!(operation.version, Version::Present(..) | Version::Absent(_)))
             {
-                // This fails if another task has taken the partitions, whose writes the read may have seen.
-                // So the commit comes between the read and the write, and keeps this task from overwriting the new
-                // owner's documents.
+                // The commit fails if another task has taken the partitions, whose writes the read may have seen. It
+                // comes between the read and the write, and so keeps this task from overwriting the new owner's
+                // documents.
                 self.host.commit(start.clone()).await?;
             }
 
@@ -133,15 +134,17 @@ impl Writer {
             }
             if let Some(cause) = cause {
                 retrying.failed(&cause);
+                // This fails after `max.retries`.
                 self.server.back_off(&mut retries, cause).await?;
             }
         }
         Ok(results)
     }
 
-    /// Returns the operations to repeat, and the cause if they must wait. After an operation, it repeats all later ones
-    /// on the same document.
-    /// The finished operations go to `results`, unless their records are rejected or skipped.
+    /// Handles the result of each sent operation. Returns the operations to repeat, and the error that caused a repeat
+    /// if it needs a backoff. If an operation is repeated, so are the later ones on the same document. The finished
+    /// operations go to `results`, unless their records are rejected or skipped. `start` has the first offsets of the
+    /// batch, from which a stopped task resumes.
     async fn settle<'a>(
         &self,
         sent: Vec<(Operation<'a>, Response)>,
@@ -151,14 +154,18 @@ impl Writer {
         let mut again = Vec::new();
         let mut repeated_ids = HashSet::new();
         let mut cause = None;
-        // The creates that have found a document. They are compared with it below, to tell a replay from a lost record.
+        // The creates that failed because their id exists. `existing::check` compares each with the stored document:
+        // an equal one was written by an earlier attempt, and another one means that this record would be lost.
         let mut existing = Vec::new();
 
         for (mut operation, item) in sent {
-            // The document is deleted already. A delete with a higher version has no alias to fence it, so a late copy
-            // could remove a document that starts at version 0 after `index.gc_deletes`.
-            // An unread version above 0 means that a conflict has shown the version of a deleted document. The alias is
-            // the one through which a sink that deletes writes, so that the server rejects late requests.
+            // `Unread(n)` has the version to write if the read finds no document. It is above 0 only after a conflict
+            // has shown the version of a deleted document. If the new read finds none either, a delete is finished.
+            //
+            // It must end here in a sink that writes through an index alias, which lets the server reject delayed
+            // requests. A further delete with a higher version would have no alias. A delayed copy of it could then
+            // remove a new document, which starts at version 0 once the server has forgotten the deleted one's version
+            // (`index.gc_deletes`).
             let is_deleted = operation.action == Action::Delete
                 && operation.alias.is_some()
                 && matches!(operation.version, Version::Unread(1..))
@@ -174,7 +181,7 @@ impl Writer {
             }
 
             // The server itself decides which write of a document wins: the first create, or the highest version from a
-            // header.
+            // record header (`external.version.header`). So the order in which these arrive does not matter.
             let is_ordered_by_server =
                 operation.action == Action::Create || matches!(operation.version, Version::Header(_));
             let is_absent = operation.action == Action::Delete && item.status == 404;
@@ -197,7 +204,8 @@ impl Writer {
                 self.host.skip(operation.record, "a document with this id exists, and this record may not replace it");
                 continue;
             } else if item.status == 409 || item.is_retriable() {
-                // The coordinating node may have lost its connection to a primary shard that still has the write.
+                // The server's coordinating node may have lost its connection to a primary shard that still has the
+                // write. Noting that lets `existing::check` attribute a document that it finds later to this request.
                 if item.status == 500 {
                     self.server.note_request_in_doubt();
                 }

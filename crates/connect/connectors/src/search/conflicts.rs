@@ -1,6 +1,7 @@
 //! Records whose document has a version above their offset. They are never written.
 //!
-//! In a replay, the record that wrote this version follows in the same partition. After a topic was recreated or gained
+//! A document's version is the offset of the record that wrote it. In a replay, where the task reads records again that
+//! it has written, the record of this version follows in the same partition. After a topic was recreated or gained
 //! partitions, none follows. So the offset stays uncommitted until a later record of the key is written, and the task
 //! fails if none comes.
 
@@ -14,6 +15,7 @@ use super::document::Operation;
 
 /// Without records for this long, a replay is over. A longer wait with records gets a warning.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// The limit on the documents that the task keeps in memory while they wait. Above it, the task fails.
 const MAX_WAITING_KEYS: usize = 200_000;
 
 /// An index and an id.
@@ -25,8 +27,8 @@ pub(super) struct Conflicts {
     waiting: BTreeMap<TopicPartition, HashMap<Document, i64>>,
     /// When the waiting conflicts cause a warning.
     warn_at: Option<Instant>,
-    /// A deadline, because the worker calls `wake_after` again after each commit.
-    /// At this time the worker calls `put` without records, unless some have arrived.
+    /// When the worker calls `put` without records, unless some arrive. It is a deadline and not a duration, because
+    /// the worker calls `wake_after` again after each commit.
     idle_at: Option<Instant>,
 }
 
@@ -47,6 +49,7 @@ impl Conflicts {
     /// `is_idle` says that no records have arrived for `TIMEOUT`. Call it after each batch.
     pub(super) fn check(&mut self, is_idle: bool, config: &Config) -> Result<()> {
         self.waiting.retain(|_, documents| !documents.is_empty());
+        // The message names only the first partition that has conflicts.
         let Some(TopicPartition { topic, partition }) = self.waiting.keys().next() else {
             self.warn_at = None;
             return Ok(());
@@ -61,6 +64,7 @@ impl Conflicts {
             return Err(Error::failed(message));
         }
 
+        // Each batch postpones the failure. The time of the warning stays as it is until no conflict waits.
         self.idle_at = Some(Instant::now() + TIMEOUT);
         if *self.warn_at.get_or_insert_with(|| Instant::now() + TIMEOUT) <= Instant::now() {
             config.warnings().warn(super::keys::CONFLICTS, message);
@@ -68,6 +72,7 @@ impl Conflicts {
         Ok(())
     }
 
+    /// Forgets the conflicts of partitions that the task no longer has.
     pub(super) fn close(&mut self, partitions: &[TopicPartition]) {
         self.waiting.retain(|partition, _| !partitions.contains(partition));
     }

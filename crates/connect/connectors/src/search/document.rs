@@ -1,4 +1,4 @@
-//! Turns a record into an operation of the bulk API.
+//! Turns a record into an operation of the bulk API of Elasticsearch or OpenSearch.
 
 use connect_api::{Config, Error, Loss, Losses, Record, Result, Schema, SinkRecord, Text, Type, Value, json};
 
@@ -112,14 +112,16 @@ impl Operation<'_> {
 
 pub(super) struct Encoder {
     config: Config,
+    /// Whether the target is a data stream.
     is_stream: bool,
     upserts: bool,
-    /// Whether an insert replaces a document from a higher offset.
+    /// Whether an insert replaces a document from a higher offset: `behavior.on.version.conflict=overwrite`.
     overwrites: bool,
     generates_ids: bool,
     /// A document whose id is a position is never replaced. See [`existing`](super::existing).
     /// A position is the record's topic, partition and offset, which a recreated topic uses again.
     keeps_positions: bool,
+    /// `compact.map.entries`: a map with string keys stays a JSON object in a mapped index.
     is_compact: bool,
 }
 
@@ -131,6 +133,7 @@ impl Encoder {
             config: config.clone(),
             is_stream: keys::is_data_stream(config),
             generates_ids,
+            // `overwrites` is true with `behavior.on.reused.offset=overwrite`.
             keeps_positions: !generates_ids && !connector_support::reused_offsets::overwrites(config),
             is_compact: config.flag("compact.map.entries"),
             overwrites: config.text(CONFLICTS) == "overwrite",
@@ -140,6 +143,7 @@ impl Encoder {
 
     /// Whether the document's id is the record's key.
     fn uses_key(&self, record: &Record) -> bool {
+        // `ignores` is true with `key.ignore`, or if this list has the topic.
         !self.generates_ids && !keys::ignores(&self.config, "topic.key.ignore", &record.topic)
     }
 
@@ -154,8 +158,10 @@ impl Encoder {
         }
     }
 
-    /// Chooses the action, the id and the version for a record, and encodes its document.
+    /// Chooses the action, the id and the version for a record, and encodes its document. `index` is the name of the
+    /// target index or data stream. The caller sets the operation's `alias` afterwards, if it needs one.
     pub(super) fn encode<'a>(&self, index: Text, whole: &'a SinkRecord) -> Result<Operation<'a>> {
+        // `origin` is the record as Kafka has it, and `record` is the result of the converters and transforms.
         let SinkRecord { record, origin } = whole;
         let uses_key = self.uses_key(record);
         let action = match record.value.value.is_null() {
@@ -173,8 +179,10 @@ impl Encoder {
         let position = || format!("{}+{}+{}", origin.partition.topic, origin.partition.partition, origin.offset);
         // Without an id, the server generates one.
         let id = if uses_key { Some(id(&record.key.value)?) } else { (!self.generates_ids).then(position) };
-        // Versions order the writes of one key, so other documents need none. `Unread(0)` starts a conditional write,
-        // which gives an absent document the version 0.
+        // Versions order the writes of one key, so other documents need none, and a data stream never replaces one.
+        // `Unread(0)` starts a conditional write, which gives an absent document the version 0. It is used where no
+        // external version can apply: an update cannot set one, and `overwrites` must replace a higher one.
+        // `name` is the record header from which `external.version.header` takes the version.
         let version = match self.config.get(VERSION_HEADER) {
             _ if !uses_key || self.is_stream => Version::None,
             _ if self.upserts => Version::Unread(0),
@@ -185,7 +193,8 @@ impl Encoder {
 
         let mut body = Vec::new();
         if action != Action::Delete {
-            // `Losses::of` also returns the ways in which the conversion has changed values.
+            // `Losses::of` also returns the ways in which the conversion has changed values. Their warnings name
+            // `schema.ignore`, under which a decimal loses its scale.
             let (written, losses) = Losses::of(|| self.document(&mut body, record));
             written?;
             for loss in losses {
@@ -240,7 +249,7 @@ impl Encoder {
     }
 
     /// The value without its schema, in the form that Confluent's connector sends.
-    /// `is_mapped` says that the index's mapping comes from the schema, so `schema.ignore` does not apply.
+    /// `is_mapped` says that the index's mapping comes from the schema, because `schema.ignore` does not apply.
     fn reshape(&self, schema: Option<&Schema>, value: &Value, is_mapped: bool) -> Result<Value> {
         let inner = |schema: &Schema, value: &Value| self.reshape(Some(schema), value, is_mapped);
         Ok(match (value, schema.map(|schema| &schema.kind)) {

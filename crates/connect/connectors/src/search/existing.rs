@@ -1,8 +1,9 @@
-//! Decides whether a `create` that has found a document is a replay, or would lose a record.
+//! Decides whether a `create` that has found a document is a replay, or would lose a record. A `create` is the bulk
+//! operation of Elasticsearch and OpenSearch that fails with a conflict if the document's id exists.
 //!
-//! A record without a key has its position as its id, which a recreated topic uses again. A data stream never replaces
-//! a document, so it would keep only the first record of a key.
-//! A position is the record's topic, partition and offset. In a replay, the sink sends a record again after a failure.
+//! In a replay, the sink sends a record again after a failure. A record without a key has its topic, partition and
+//! offset as its id, which a recreated topic uses again. A data stream never replaces a document, so it would keep only
+//! the first record of a key.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -68,7 +69,7 @@ impl Replays {
         counts.retain(|_, count| *count <= MAX_REPLAY_GAP);
     }
 
-    /// Notes a conflict, and returns whether it can be from a replay.
+    /// Returns whether a conflict can be from a replay. If so, the partition's count starts again.
     fn explain(&self, partition: &TopicPartition) -> bool {
         self.lock().get_mut(partition).map(|count| *count = 0).is_some()
     }
@@ -77,7 +78,8 @@ impl Replays {
 /// Compares each document that a `create` has found with the one that was sent. An equal one is a replay. For any
 /// other, it reports the record and skips it, or stops the task.
 ///
-/// `conflicts` has each operation with its result, and `start` the first offsets of their batch.
+/// `conflicts` has each failed operation with its item of the bulk response. `start` has the batch's first offset in
+/// each partition, from which a stopped task resumes.
 pub(super) async fn check(writer: &Writer, conflicts: &[(Operation<'_>, Response)], start: &SinkOffsets) -> Result<()> {
     let Writer { server, config, host, replays, earlier_doubts } = writer;
     // The error names the index behind an alias or a data stream, which `_mget` needs.
@@ -92,8 +94,11 @@ pub(super) async fn check(writer: &Writer, conflicts: &[(Operation<'_>, Response
     let mut verbatim = BTreeMap::new();
     for (number, (index, (operation, _))) in indices.zip(conflicts).enumerate() {
         let partition = &operation.record.origin.partition;
-        // A request in doubt got no result. If this batch has had one, that may have written the document.
+        // A request is in doubt if it got no result. `earlier_doubts` counts those before this batch, so a higher count
+        // means that a request of this batch may have written the document.
         let may_be_replay = replays.explain(partition) || server.requests_in_doubt() > *earlier_doubts;
+        // `_mget` returns the documents in the order of the request. `stored` is null if it has not returned this one's
+        // content.
         let stored = &found["docs"][number]["_source"];
         let sent = serde_json::from_slice::<Value>(&operation.body).unwrap_or_default();
         if stored.is_object() && sent == *stored {
@@ -103,6 +108,7 @@ pub(super) async fn check(writer: &Writer, conflicts: &[(Operation<'_>, Response
         if !verbatim.contains_key(index) {
             verbatim.insert(index, keeps_sources(server, index).await?);
         }
+        // An index that changes its documents may have added fields to the one that was sent, so this is a replay too.
         if stored.is_object() && !verbatim[index] && contains(stored, &sent) {
             continue;
         }
@@ -112,6 +118,8 @@ pub(super) async fn check(writer: &Writer, conflicts: &[(Operation<'_>, Response
         let subject = |kind: &str| format!("{} ({kind})", operation.index);
         // `report_event` is for a certain loss, and stops the task unless `inexact.copy.handling.mode` is `warn`.
         // `report_risk` is for a possible one, and stops it only in the mode `strict`.
+        // With `has_key`, the document's id is the record's key. Otherwise it is the topic, the partition and the
+        // offset.
         if operation.has_key {
             let report = if is_other_record { inexact::report_event } else { inexact::report_risk };
             report(config, &subject("repeated key"), ONE_FOR_EACH_KEY)?;
@@ -121,7 +129,8 @@ pub(super) async fn check(writer: &Writer, conflicts: &[(Operation<'_>, Response
             // `behavior.on.reused.offset=overwrite` is set, so only a data stream still sends creates.
             inexact::report_event(config, &subject("reused offset"), NEVER_REPLACED)?;
         } else {
-            // The mark in the committed offset makes a restarted task stop here again.
+            // A recreated topic has probably reused the offset. `STOPPED` in the committed offset keeps a restarted
+            // task from taking this conflict for a replay.
             let stopped = |first: &CommittedOffset| CommittedOffset { metadata: STOPPED.to_owned(), ..first.clone() };
             host.commit(start.get(partition).map(|first| (partition.clone(), stopped(first))).into_iter().collect())
                 .await?;
@@ -130,6 +139,7 @@ pub(super) async fn check(writer: &Writer, conflicts: &[(Operation<'_>, Response
             let remedy = format!("set `use.autogenerated.ids=true`, or choose another target with {key}");
             return Err(reused_offsets::failure(document, &remedy));
         }
+        // The worker counts the skipped record, and logs its position.
         host.skip(operation.record, SKIPPED);
     }
     Ok(())

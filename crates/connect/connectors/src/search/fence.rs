@@ -49,8 +49,9 @@ impl Fences {
         self.deletes && operation.version != Version::None
     }
 
-    /// Gives the operation its alias. `start` has offsets that are safe to commit.
-    /// If the partition has no current alias for the index, this replaces the old one first.
+    /// Gives the operation its alias, or `None` if the server allows none. If the partition has no cached alias for the
+    /// index, this replaces the old one first. `start` has the first offsets of the batch, so committing them skips no
+    /// record.
     pub(super) async fn guard(
         &mut self,
         writer: &Writer,
@@ -63,25 +64,28 @@ impl Fences {
             return Ok(());
         }
 
-        // A commit fails if the partition has a newer owner, whose alias must stay.
+        // The commit only tests ownership: the consumer group rejects it if a newer task has the partition, and that
+        // task's alias must stay.
         writer.host.commit(start.clone()).await?;
         let alias = self.replace(&writer.server, &key.0, &key.1).await;
         if alias.is_err() && writer.server.requests_in_doubt() > 0 {
             // A node that does not respond may leave the cluster with the request, which `_tasks` then omits.
-            // The server must therefore remember deletes for longer. The error is returned below, whether or not that
-            // works.
+            // The server must therefore remember deletes for longer. Whether or not it accepts that setting, the
+            // alias's error is returned below.
             raise_gc_deletes(&writer.server, &key.1).await?;
         }
 
         operation.alias = alias?;
         if operation.alias.is_some() {
-            // An owner that comes after this commit removes the alias.
+            // Ownership is tested again, because it may have changed during the replacement. A task that gets the
+            // partition after this commit removes the new alias.
             writer.host.commit(start.clone()).await?;
         } else {
             // Without an alias, only a long `index.gc_deletes` protects a deleted document.
             check_gc_deletes(&writer.server, &key.1).await?;
         }
 
+        // A forgotten alias is only replaced again at its next use.
         if self.aliases.len() >= MAX_CACHED_ALIASES {
             self.aliases.clear();
         }

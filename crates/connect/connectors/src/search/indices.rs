@@ -55,7 +55,8 @@ impl Indices {
         if self.known.len() >= MAX_CACHED_TOPICS {
             self.known.clear();
         }
-        // A data stream gets its mapping from a template, and `schema.ignore` leaves the mapping to the server.
+        // A data stream gets its mapping from a template. `schema.ignore` leaves the mapping to the server for all
+        // topics, and `topic.schema.ignore` for the listed ones.
         let entry = (index, !is_stream && !keys::ignores(config, "topic.schema.ignore", topic));
         self.known.insert(topic.to_owned(), entry.clone());
         Ok(entry)
@@ -118,7 +119,8 @@ impl Indices {
     }
 }
 
-/// The mapping of a field with this schema. With `is_compact`, a map with string keys is an object.
+/// The Elasticsearch mapping of a field with this Connect schema. With `is_compact`, a map with string keys is an
+/// object. Any other map is a list of entries, each with the members `key` and `value`.
 fn mapping(schema: &Schema, is_compact: bool) -> Value {
     let kind = match (schema.logical(), &schema.kind) {
         // A Date is a number of days, which a `date` field would read as milliseconds.

@@ -1,4 +1,4 @@
-//! The keys of the search sink, with Confluent's names and defaults.
+//! The keys of the sink for Elasticsearch, with Confluent's names and defaults.
 
 use connect_api::{Config, ConfigError, Key, KeyType};
 
@@ -10,6 +10,7 @@ pub(super) const TIMESTAMP_FIELD: &str = "data.stream.timestamp.field";
 pub(super) const VERSION_HEADER: &str = "external.version.header";
 const INDEX_MAP: &str = "topic.index.map";
 
+/// Each key with its supported values. The empty lists reject every value.
 const UNSUPPORTED: &[(&str, &[&str])] = &[("kerberos.user.principal", &[]), ("kerberos.keytab.path", &[])];
 
 /// Keys without effect, by their reason.
@@ -24,11 +25,14 @@ const IGNORED: [(&str, &str); 5] = [
     ("type.name", "indices have no types since Elasticsearch 7"),
 ];
 
+/// Defines the connector's configuration keys. Those in `IGNORED` are accepted, so that a configuration for Confluent's
+/// connector stays valid.
 pub(super) fn keys() -> Vec<Key> {
     let text = |name, doc| Key::new(name, KeyType::String, doc);
     let list = |name, doc| Key::new(name, KeyType::List, doc);
     let secret = |name, doc| Key::new(name, KeyType::Password, doc);
     let flag = |name, doc| Key::new(name, KeyType::Boolean, doc).default("false");
+    // The first choice is the default.
     let choice = |name, choices: &[&str], doc| text(name, doc).one_of(choices).default(choices[0]);
     let number = |name, default, range, doc| Key::new(name, KeyType::Int, doc).default(default).within(range);
     let most = i64::from(i32::MAX);
@@ -87,8 +91,11 @@ pub(super) fn keys() -> Vec<Key> {
             "The kind of existing resources to write to.",
         ),
         list(RESOURCES, "The resource for each topic, as `TOPIC:RESOURCE`."),
-        // These are `inexact.copy.handling.mode`, whose default is stricter under the short names, and
-        // `behavior.on.reused.offset`.
+        // Several connectors share these two. `inexact.copy.handling.mode` says whether data that cannot be copied
+        // exactly stops the task. It defaults to `fail` if `connector.class` is one of Vltava's short names, such as
+        // `elasticsearch-sink`, and otherwise to `warn`, so that a configuration for Confluent's connector runs
+        // unchanged. `behavior.on.reused.offset` says whether a record may replace another document that is named after
+        // the same topic, partition and offset.
         connector_support::inexact::key(super::SHORT_NAMES),
         connector_support::reused_offsets::key(),
     ];

@@ -6,9 +6,10 @@
 //!
 //! `put` returns when the server has acknowledged every record, except those that wait in `conflicts`.
 //!
-//! A lane is a queue of operations with one request in flight. A request is in doubt if it got no result, so that the
-//! server may still execute it. A sink that deletes writes through aliases, and fences such a request by replacing
-//! them.
+//! An operation writes or deletes the document of one record. A lane is a queue of operations with one request in
+//! flight. A request is in doubt if it got no result, so that the server may still execute it, and restore a document
+//! that was deleted since. So a sink that deletes writes through index aliases, and fences such a request by replacing
+//! them: the server rejects a request whose alias is gone.
 
 mod bulk;
 mod conflicts;
@@ -96,13 +97,17 @@ impl Connector for SearchSink {
 }
 
 struct SearchTask {
+    /// Names and creates the index or data stream of each topic.
     indices: Indices,
+    /// Detects that the name of an index has come to mean another index, or several.
     targets: Targets,
     encoder: Encoder,
     writer: Writer,
+    /// The records whose document has a version above their offset. Each waits for a later record of its key, which
+    /// shows that it was only a replay.
     conflicts: Conflicts,
     fences: Fences,
-    /// The number of requests without a result whose aliases have expired.
+    /// The server's count of requests in doubt when the aliases last expired.
     in_doubt: usize,
 }
 
@@ -110,15 +115,17 @@ impl SearchTask {
     /// Sends the lanes concurrently, and notes the documents that are from higher offsets. `records` is the whole
     /// batch.
     async fn send(&mut self, mut lanes: Vec<Vec<Operation<'_>>>, records: &[SinkRecord]) -> Result<()> {
-        // `start` has the offsets that are safe to commit during this batch. Committing them fails in a task that has
-        // lost its partitions.
+        // `start` has the batch's first offset in each partition, which is safe to commit during this batch. The fences
+        // and the writer get it for such a commit, which fails in a task that has lost its partitions.
         let mut start = SinkOffsets::new();
         for SinkRecord { origin, .. } in records {
             start.entry(origin.partition.clone()).or_insert_with(|| CommittedOffset::new(origin.offset));
         }
-        // They stay before the records that wait in `conflicts`, and their metadata names the index that was last
-        // written.
+        // `limit` keeps the offsets from passing the records that wait in `conflicts`. `stamp` puts the index that was
+        // last written into their metadata.
         let start = self.targets.stamps.stamp(self.conflicts.limit(start));
+        // If the count rises above this, a request of this batch is in doubt, and may itself have written a document
+        // that a retry finds in conflict.
         self.writer.earlier_doubts = self.writer.server.requests_in_doubt();
         self.guard(&mut lanes, &start).await?;
 
@@ -127,6 +134,7 @@ impl SearchTask {
         let sending: Vec<_> = lanes.into_iter().map(|lane| self.writer.send(lane.into(), &start)).collect();
         let lanes = join_all(sending).await;
 
+        // This is true if a request has got no result since the call of `guard` above.
         let is_in_doubt = self.writer.server.requests_in_doubt() > self.in_doubt;
         let mut last_by_document = BTreeMap::new();
         for results in lanes {
@@ -140,10 +148,12 @@ impl SearchTask {
             }
         }
 
-        // Until it is fenced or has ended, a late request can undo the deletes of this batch. So they are repeated.
+        // Until it is fenced or has ended, a request in doubt can undo the deletes of this batch. So a delete that was
+        // its document's last operation is repeated after `guard`. Without such a request, the list is empty.
         let mut deletes =
             [Vec::from_iter(last_by_document.into_values().filter(|operation| operation.action == Action::Delete))];
-        // A conditional delete starts again by reading its document.
+        // A conditional delete writes only if its document is unchanged since it was read, so it starts again with that
+        // read. The 0 is the version to use if the document is absent.
         for operation in deletes[0].iter_mut().filter(|operation| operation.is_conditional()) {
             operation.version = Version::Unread(0);
         }
@@ -152,7 +162,8 @@ impl SearchTask {
         self.writer.send(deletes.into(), &start).await.map(drop)
     }
 
-    /// Gives the operations aliases that no request without a result has used.
+    /// Gives the operations aliases that no request in doubt has used, and waits for the older requests that the server
+    /// has already begun.
     async fn guard(&mut self, lanes: &mut [Vec<Operation<'_>>], start: &SinkOffsets) -> Result<()> {
         let in_doubt = self.writer.server.requests_in_doubt();
         // After a new request in doubt, all aliases expire, because the task does not know which of them it has used.
@@ -161,6 +172,8 @@ impl SearchTask {
         }
         for lane in lanes {
             for operation in lane {
+                // Only an operation whose document id is a key needs an alias, because no other document can be
+                // deleted.
                 if self.fences.covers(operation) {
                     self.fences.guard(&self.writer, operation, start).await?;
                 }
@@ -204,6 +217,7 @@ impl SinkTask for SearchTask {
                     lanes[hasher.finish() as usize % lane_count].push(operation);
                 }
                 Err(error) if error.kind != ErrorKind::Data => return Err(error),
+                // With the flag, the record is skipped. Without it, `errors.tolerance` decides whether the task fails.
                 Err(error) => self.writer.reject(record, error, config.flag("drop.invalid.message")).await?,
             }
         }
@@ -211,7 +225,8 @@ impl SinkTask for SearchTask {
         // After an error the worker repeats these records, so documents that exist then may be their own.
         self.send(lanes, records).await.inspect_err(|_| self.writer.replays.failed(records))?;
         self.writer.replays.written(records);
-        // The worker passes an empty batch when no records have arrived for the time of `wake_after`.
+        // The worker passes an empty batch when no records have arrived for the time of `wake_after`. The check
+        // fails the task if the conflicts cannot wait any longer.
         self.conflicts.check(records.is_empty(), &self.writer.config)
     }
 

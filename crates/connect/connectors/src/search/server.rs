@@ -100,12 +100,13 @@ impl Server {
             private_key: file("elastic.https.ssl.keystore.location"),
             key_password: config.get("elastic.https.ssl.keystore.password"),
         };
-        // An empty algorithm turns off the check of the host name, so only the CA is verified.
+        // `get` gives `None` for an empty algorithm, which turns off the check of the host name. Only the CA is
+        // verified.
         let verify =
             config.get("elastic.https.ssl.endpoint.identification.algorithm").map_or(Verify::Ca, |_| Verify::Full);
         let tls = if uses_tls { Some(net::client_config(URL, verify, files, &*context.files).await?) } else { None };
 
-        // The client's overall timeout includes the time to connect.
+        // A timeout of 0 is replaced by one day. The client's overall timeout includes the time to connect.
         let timeout = |key| if config.millis(key).is_zero() { MAX_TIMEOUT } else { config.millis(key) };
         let [connect, read] = ["connection.timeout.ms", "read.timeout.ms"].map(timeout);
         let builder =
@@ -144,7 +145,8 @@ impl Server {
         }
     }
 
-    /// The number of bulk requests so far that got no result. The server may yet execute them.
+    /// The number of bulk requests so far that got no result. The server may yet execute them, so a document that a
+    /// retry finds may be the sink's own.
     pub(super) fn requests_in_doubt(&self) -> usize {
         self.in_doubt.load(Ordering::Relaxed)
     }
@@ -164,8 +166,8 @@ impl Server {
         self.request(Method::POST, &["_bulk"], body, &[("filter_path", fields)]).await
     }
 
-    /// Returns the first response that a retry would not change.
-    /// Each retry goes to the next node.
+    /// Returns the first response that a retry would not change, even if it is an error. Successive requests start at
+    /// successive nodes, and each retry goes to the next node. Fails after `max.retries` retries.
     pub(super) async fn request(
         &self,
         method: Method,
@@ -191,8 +193,9 @@ impl Server {
             }
             let outcome = send(request.header(CONTENT_TYPE, "application/json").body(body.clone())).await;
 
-            // A proxy's error or a lost response does not show whether the cluster got the request. Only a failed
-            // connect, or an error from the cluster itself, settles that.
+            // A proxy's error (502, 504, or one without the cluster's error type) or a lost response does not show
+            // whether the cluster got the request. Only a failed connect, or an error from the cluster itself, settles
+            // that.
             let may_still_run = match &outcome {
                 Ok(response) => {
                     matches!(response.status, 502 | 504) || (response.status >= 500 && response.error_type().is_empty())
@@ -208,7 +211,7 @@ impl Server {
                 Ok(response) => return Ok(response),
                 Err(error) => format!("the request has failed: {error}; check `{URL}` and `read.timeout.ms`"),
             };
-            // While attempts keep failing, the worker reports that in the task's status.
+            // While attempts keep failing, the worker reports a problem of the task. Dropping `retrying` clears it.
             retrying.failed(&cause);
             self.back_off(&mut retries, cause).await?;
         }

@@ -11,11 +11,12 @@ use super::document::Operation;
 use super::keys;
 use super::server::Server;
 
-/// A full list is emptied.
+/// The size at which `Targets::checked` is cleared.
 const MAX_CHECKED: usize = 4096;
 
 pub(super) struct Targets {
     config: Config,
+    /// Whether the sink writes to data streams.
     is_stream: bool,
     /// The last index of each topic and the indices' UUIDs, which the task keeps in the metadata of its committed
     /// offsets.
@@ -40,9 +41,10 @@ impl Targets {
         }
     }
 
-    /// Notes the operation's index, and reports a topic whose keys go to several indices. Call it before an operation
-    /// is sent.
+    /// Notes the index of an operation, which writes or deletes one document. Call it before the operation is sent.
+    /// It reports a topic whose keys go to several indices.
     pub(super) async fn note(&mut self, server: &Server, operation: &Operation<'_>) -> Result<()> {
+        // `origin` is where the record was consumed, before any transform.
         let partition = &operation.record.origin.partition;
         let index = &operation.index;
         // A data stream is expected to roll over to new indices, and an operation like the previous one adds nothing.
@@ -50,6 +52,8 @@ impl Targets {
             return Ok(());
         }
 
+        // `target` is the index of the topic's previous record. `has_key` means that the document's id is the record's
+        // key.
         if let Some(former) =
             self.stamps.target(&partition.topic).filter(|target| operation.has_key && **target != **index)
         {
@@ -61,6 +65,7 @@ impl Targets {
             inexact::report_risk(&self.config, &format!("{} (several indices)", partition.topic), message)?;
         }
 
+        // A new index is checked before its first write. `check_written` checks it again before offsets are committed.
         if !self.checked.contains(index) {
             self.check(server, index, operation.has_key).await?;
         }
@@ -94,7 +99,8 @@ impl Targets {
                 documents stay; use one index, or set `key.ignore=true` if the records are events";
             inexact::report_risk(&self.config, &format!("{index} (alias)"), message)?;
         }
-        // The response lists the indices behind an alias under their own names, so an alias has no UUID here.
+        // `set_id` records the UUID, and reports one that differs from the known one. The response lists the indices
+        // behind an alias under their own names, so an alias has no UUID here.
         self.stamps.set_id(&self.config, index, response.body[&**index]["settings"]["index"]["uuid"].as_str())
     }
 }

@@ -56,6 +56,7 @@ impl Address {
                  Kafka's worker with a JDBC driver: see docs/how-to/apache-worker.md",
             ));
         };
+        // The drivers for MySQL and SQLite are optional features of the build.
         if !dialect.is_built() {
             return Err(dialect.left_out());
         }
@@ -99,7 +100,8 @@ impl Address {
         Ok(Address { dialect, host: host.to_owned(), port: url.port(), database: decode(database), parameters })
     }
 
-    /// The `connection.*` keys and the URL's parameters that the driver does not read.
+    /// The `connection.*` keys and the URL's parameters that the database's driver does not read. The worker reports
+    /// them as settings without an effect.
     pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
         // Validation reports an invalid URL.
         let Ok(address) = Address::parse(config) else { return Vec::new() };
@@ -124,7 +126,7 @@ impl Address {
             )
         };
         let mut found: Vec<_> = address.parameters.keys().filter(|name| !is_read(name)).map(report).collect();
-        // All unknown parameters of the URL have the same message.
+        // All unknown parameters of the URL have the same message, and adjacent ones are merged.
         found.dedup();
         found
     }

@@ -56,6 +56,7 @@ pub(super) enum Kind {
 pub(super) struct Column {
     pub name: String,
     pub kind: Kind,
+    /// A limit that `kind` does not describe, such as the maximum length of a text.
     pub limit: Option<Limit>,
     pub nullable: bool,
     /// Whether it is part of the primary key.

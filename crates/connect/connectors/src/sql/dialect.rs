@@ -146,7 +146,8 @@ impl Dialect {
             // driver reports a duplicate.
             Dialect::MySql if is_primary_key => {
                 // `~0` is the largest unsigned integer, and gets 1 added if the keys differ. The sum is the condition
-                // of an assignment to the first key column, which leaves the key as it is.
+                // of an assignment to the first key column. That keeps its value, unless the row has no other columns:
+                // MySQL has no `DO NOTHING`, so such a row assigns its keys.
                 let is_same = Vec::from_iter(keys.iter().map(|key| format!("{key} <=> VALUES({key})"))).join(" AND ");
                 let first = keys[0];
                 let rest = if others.is_empty() { &keys[1..] } else { others };
@@ -180,7 +181,7 @@ impl Dialect {
         )
     }
 
-    /// The SQL type of a new column of this kind.
+    /// The SQL type of a new column of this kind. A decimal gets the database's largest precision, whatever its own.
     pub(super) fn type_name(self, kind: &Kind) -> String {
         let [postgres, mysql, sqlite] = match (kind, self) {
             (Kind::Array(item), Dialect::Postgres) => return self.type_name(item) + "[]",
@@ -192,9 +193,11 @@ impl Dialect {
             (Kind::Bits(Some(length)), Dialect::Postgres) | (Kind::Bits(Some(length @ ..=64)), Dialect::MySql) => {
                 return format!("BIT({length})");
             }
-            // Binary digits keep the length, and have no byte order.
+            // MySQL and SQLite store any other bit string as a text of 0s and 1s, which keeps its length and has no
+            // byte order.
             (Kind::Bits(_), _) => ["VARBIT", "LONGTEXT", "TEXT"],
             (Kind::Boolean, _) => ["BOOLEAN", "TINYINT", "BOOLEAN"],
+            // The number is the integer's width in bits.
             (Kind::Integer(..=8), _) => ["SMALLINT", "TINYINT", "INTEGER"],
             (Kind::Integer(..=16), _) => ["SMALLINT", "SMALLINT", "INTEGER"],
             (Kind::Integer(..=32), _) => ["INT", "INT", "INTEGER"],
@@ -212,6 +215,7 @@ impl Dialect {
             (Kind::Time(_), _) => ["TIME", "TIME(6)", "TIME"],
             (Kind::Timestamp { has_zone: true, .. }, _) => ["TIMESTAMPTZ", "DATETIME(6)", "TIMESTAMP"],
             (Kind::Timestamp { .. }, _) => ["TIMESTAMP", "DATETIME(6)", "TIMESTAMP"],
+            // Only PostgreSQL has an interval type. The others store the duration as a number.
             (Kind::Interval, _) => ["INTERVAL", "BIGINT", "INTEGER"],
         };
         match self {

@@ -8,6 +8,7 @@ use connector_support::digits;
 pub(super) enum Limit {
     /// Spaces beyond this many characters are removed. Other characters there are an error.
     Characters(usize),
+    /// Bytes beyond this many are removed or rejected.
     Bytes(usize),
     /// White space beyond this many bytes is removed.
     #[cfg_attr(not(feature = "mysql"), allow(dead_code, reason = "only MySQL has such columns"))]
@@ -50,7 +51,7 @@ impl Limit {
         }
     }
 
-    /// Whether the database would change the value with this text.
+    /// Whether the database would change the value with this text without reporting an error.
     fn changes_text(self, text: &str) -> bool {
         match self {
             // Any other excess causes an error, so only trailing white space can be lost silently.
@@ -58,9 +59,11 @@ impl Limit {
             Limit::TextBytes(kept) => text.ends_with(char::is_whitespace) && text.len() > kept,
             Limit::Padded(length) => text.len() < length,
             Limit::Trimmed(kept) => text.ends_with(' ') || Limit::Characters(kept).changes_text(text),
-            // PostgreSQL's `"char"` has an octal escape for a byte outside ASCII.
+            // PostgreSQL's one-byte type `"char"` takes a byte outside ASCII as an octal escape such as `\303`, so
+            // these four characters fit.
             Limit::Bytes(1) if text.len() == 4 && text.starts_with('\\') => false,
             Limit::Bytes(kept) => text.len() > kept,
+            // `fraction` counts the digits after the point, without trailing zeros.
             Limit::Fraction(kept) => digits::fraction(text) > kept,
             // `scale` is the number of digits after the point that the value needs. Zero has none, and always fits.
             Limit::Money(kept) => digits::scale(text) > Some(i64::from(kept)),
@@ -72,11 +75,29 @@ impl Limit {
                 text.bytes().skip(end.unwrap_or(0)).any(|digit| matches!(digit, b'1'..=b'9'))
             }
             Limit::ClockFields(kept) => {
-                // The time of an interval is `HH:MM:SS` after a space, or `1H2M3S` after a `T`.
+                // The time of an interval is `HH:MM:SS` after a space, or `1H2M3S` after a `T`. The fields are counted
+                // by position, from the hours, and any digit but zero after the kept ones is lost.
                 let clock = text.rsplit(['T', ' ']).next().filter(|_| text.contains(['T', ':'])).unwrap_or_default();
-                let mut dropped = clock.split([':', 'H', 'M']).skip(kept).flat_map(str::bytes);
-                dropped.any(|digit| matches!(digit, b'1'..=b'9'))
+                // The second form can omit fields, so its units tell where the kept ones end.
+                let end = match clock.contains(':') {
+                    true => clock.split_inclusive(':').take(kept).map(str::len).sum(),
+                    false => ['H', 'M'].into_iter().take(kept).filter_map(|unit| clock.find(unit)).max().unwrap_or(0),
+                };
+                clock.bytes().skip(end).any(|digit| matches!(digit, b'1'..=b'9'))
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn truncated_fields_of_an_interval_are_found_in_both_forms() {
+        let keeps_hours = |text| !Limit::ClockFields(1).changes_text(text);
+        assert!(["PT2H", "P1DT2H0M0S", "1 day 02:00:00", "P1M", "3 days"].into_iter().all(keeps_hours));
+        assert!(!["PT30M", "PT45S", "PT2H30M", "02:30:00"].into_iter().any(keeps_hours));
+        assert!(Limit::ClockFields(2).changes_text("PT45S") && !Limit::ClockFields(2).changes_text("PT30M"));
     }
 }

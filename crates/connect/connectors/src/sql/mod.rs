@@ -59,6 +59,7 @@ async fn connect(context: &ConnectorContext, access: Access) -> Result<Box<dyn D
         #[cfg(feature = "sqlite")]
         Dialect::Sqlite => sqlite::connect(&address, &*context.files, access).await,
         #[allow(unreachable_patterns, reason = "a build may have all drivers")]
+        // The error names the Cargo feature that this build lacks.
         other => Err(other.left_out().into()),
     }
 }

@@ -33,12 +33,14 @@ struct MySql {
     access: Access,
 }
 
-/// Opens a connection. Any failure to connect is retriable.
+/// Opens a connection. Any failure to connect is retriable. `files` checks that the worker allows the path of a CA
+/// certificate in the URL. `access` says whether the caller reads or writes, which only `classify` uses.
 pub(super) async fn connect(address: &Address, files: &dyn FileAccess, access: Access) -> Result<Box<dyn Database>> {
     let mode = ssl_mode(address);
     let port = address.port.unwrap_or(3306);
-    // `prefer_socket(false)` keeps a local connection on TCP. With `client_found_rows`, an update counts the rows that
-    // it matches, even if it does not change them.
+    // The URL has an IPv6 host in brackets, which the driver does not expect. `prefer_socket(false)` keeps a local
+    // connection on TCP. With `client_found_rows`, an update counts the rows that it matches, even if it does not
+    // change them. The sink takes a count of 0 to mean that the row is missing.
     let options = OptsBuilder::default()
         .ip_or_hostname(address.host.trim_matches(['[', ']']))
         .tcp_port(port)
@@ -112,7 +114,8 @@ fn classify(error: mysql_async::Error, access: Access) -> Error {
     // The second member is the class of the SQLSTATE: 22 is invalid data, 23 a violated constraint, 45 a trigger's
     // signal, 08 a connection error, and 40 a rolled back transaction.
     match (server.code, server.state.get(..2).unwrap_or_default()) {
-        // The overflow in `Dialect::on_conflict`.
+        // The upsert of `Dialect::on_conflict` overflows a sum with `~0` on purpose if a unique key matches another
+        // row. That is reported as a duplicate key.
         (1690, _) if message.contains('~') => {
             Error::data("another row has the same value in a unique key (error 1062)")
         }
@@ -213,6 +216,7 @@ impl Database for MySql {
         Ok(times.map(|(created, now)| Version { text: created.to_string(), is_recent: (now - created).abs() <= 1 }))
     }
 
+    /// The collation in which only equal strings match, or the closest one that the server has.
     fn exact_collation(&self) -> &'static str {
         match self.connection.server_version() {
             (FIRST_MARIADB_MAJOR.., ..) => "utf8mb4_nopad_bin",
@@ -231,6 +235,7 @@ impl Database for MySql {
         let is_mariadb = self.connection.server_version().0 >= FIRST_MARIADB_MAJOR;
         // MariaDB's JSON is a text column with a check, which only the table's DDL shows.
         if is_mariadb && columns.iter().any(|column| matches!(column.limit, Some(Limit::TextBytes(_)))) {
+            // `available_rows` returns no rows if the user lacks the privilege.
             let cells = available_rows(self, &format!("SHOW CREATE TABLE {table}")).await?.concat();
             for column in &mut columns {
                 let check = format!("CHECK (json_valid({}))", Dialect::MySql.quote(&column.name));
@@ -251,7 +256,8 @@ fn column(column: &mysql_async::Column) -> Column {
     }
 }
 
-/// What the server changes even in strict mode, and the length of a binary column.
+/// The limit beyond which the server changes a value even in strict mode, by trimming spaces, padding or rounding. For
+/// other binary columns, it is their length.
 fn limit(column: &mysql_async::Column) -> Option<Limit> {
     use ColumnType::*;
     let length = column.column_length() as usize;

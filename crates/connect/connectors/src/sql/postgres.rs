@@ -29,6 +29,8 @@ struct Postgres {
 
 /// Opens a connection. The defaults for `sslmode` and for the database's name are those of the JDBC driver.
 pub(super) async fn connect(address: &Address, files: &dyn FileAccess, access: Access) -> Result<Box<dyn Database>> {
+    // The worker lets a connector read certificates and keys only for a key whose name marks it as a TLS setting, as
+    // `URL_TLS_KEY` does.
     let file = |name| address.parameter(name).map(|path| ConfiguredFile { key: URL_TLS_KEY, path });
     let tls = TlsFiles {
         roots: file("sslrootcert"),
@@ -50,6 +52,7 @@ pub(super) async fn connect(address: &Address, files: &dyn FileAccess, access: A
 
     let mut database = Postgres { client: endpoint.connect().await.map_err(Error::retriable)?, access };
     database.execute(SESSION, Vec::new()).await?;
+    // This is JDBC's `currentSchema`. `parameter` takes names in lower case.
     if let Some(path) = address.parameter("currentschema") {
         // With `false`, the setting holds for the session instead of one transaction.
         database.execute("SELECT set_config('search_path', $1, false)", vec![path.into()]).await?;
@@ -155,12 +158,15 @@ impl Database for Postgres {
     }
 }
 
-/// The kind of a column. `modifier` is PostgreSQL's encoding of a declared length or precision, and -1 without one.
+/// Maps a PostgreSQL type to `Kind`, the column type that the drivers of all databases share. A type without a variant
+/// of its own is `Text`. `modifier` is PostgreSQL's encoding of a declared length or precision, and -1 without one.
 fn kind(column_type: &Type, modifier: i32) -> Kind {
-    // A time without a declared precision has microseconds.
+    // For a time or a timestamp, the modifier is the number of fractional digits. The default is microseconds.
     let digits = u8::try_from(modifier).unwrap_or(6);
     match (column_type, column_type.kind()) {
+        // The modifier of an array column applies to its items.
         (_, types::Kind::Array(item)) => Kind::Array(Box::new(kind(item, modifier))),
+        // The types of extensions, here PostGIS and below `hstore`, have no fixed OID, so they are matched by name.
         _ if matches!(column_type.name(), "geometry" | "geography") => Kind::PostGis,
         (_, types::Kind::Domain(base)) => kind(base, modifier),
         (&Type::BOOL, _) => Kind::Boolean,
@@ -169,7 +175,8 @@ fn kind(column_type: &Type, modifier: i32) -> Kind {
         (&Type::INT8 | &Type::OID, _) => Kind::Integer(64),
         (&Type::FLOAT4, _) => Kind::Float,
         (&Type::FLOAT8, _) => Kind::Double,
-        // The modifier is 4 plus the precision in its upper half and the signed scale in its lowest 11 bits.
+        // The modifier is 4 plus the precision in its upper half and the signed scale in its lowest 11 bits. The two
+        // shifts extend the scale's sign. A NUMERIC without a declared precision gives `None`.
         (&Type::NUMERIC, _) => {
             Kind::Decimal((modifier >= 4).then(|| ((modifier - 4) >> 16, (modifier - 4) << 21 >> 21)))
         }
@@ -181,6 +188,7 @@ fn kind(column_type: &Type, modifier: i32) -> Kind {
         (&Type::TIMESTAMP, _) => Kind::Timestamp { has_zone: false, digits },
         (&Type::TIMESTAMPTZ, _) => Kind::Timestamp { has_zone: true, digits },
         (&Type::INTERVAL, _) => Kind::Interval,
+        // `Bits` has a length only if that is fixed.
         (&Type::BIT, _) => Kind::Bits(modifier.try_into().ok()),
         (&Type::VARBIT, _) => Kind::Bits(None),
         (&Type::POINT | &Type::LINE | &Type::LSEG | &Type::BOX | &Type::PATH | &Type::POLYGON | &Type::CIRCLE, _) => {
@@ -205,6 +213,8 @@ fn limit(column_type: &Type, modifier: i32) -> Option<Limit> {
         (&Type::MONEY, _) => Some(Limit::Money(2)),
         (&Type::TIMETZ, _) => Some(Limit::Fraction(size.unwrap_or(6))),
         // Bits 26 to 28 of the modifier stand for hours, minutes and seconds. Its lower half is the precision.
+        // `DateFields` counts how many of years and months the column keeps, and `ClockFields` how many of hours,
+        // minutes and seconds.
         (&Type::INTERVAL, _) => Some(match (modifier >> 26) & 7 {
             // Bits 19 and 17 stand for days and months.
             0 if modifier & (1 << 19) == 0 => Limit::DateFields(1 + usize::from(modifier & (1 << 17) != 0)),

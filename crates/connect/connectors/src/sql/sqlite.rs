@@ -27,6 +27,7 @@ struct Sqlite {
 }
 
 pub(super) async fn connect(address: &Address, files: &dyn FileAccess, access: Access) -> Result<Box<dyn Database>> {
+    // `resolve` returns the file's real path, and fails unless connectors may use that file.
     let path = files.resolve(URL_KEY, &address.database)?;
     let own_path = path.clone();
     let opened = tokio::task::spawn_blocking(move || open(&own_path, access)).await.map_err(Error::failed)?;
@@ -153,8 +154,8 @@ impl Database for Sqlite {
             move |connection: &Connection| connection.query_row(VERSION, [name], |row| row.get::<_, i64>(0)).optional();
         let number = self.run(work).await?;
         let file = self.file.as_deref().unwrap_or_default();
-        // The file's id tells a replaced file from the old one. The counter changes with each DDL statement, so it is
-        // never too recent.
+        // The file's id tells a replaced file from the old one. `is_recent` marks a text that a replacing table could
+        // get too, which cannot happen here, because the counter changes with each DDL statement.
         Ok(number.map(|number| Version { text: format!("{file}.{number}"), is_recent: false }))
     }
 
@@ -183,6 +184,7 @@ fn parameter(value: &Value) -> ValueRef<'_> {
         Value::Float64(number) => ValueRef::Real(*number),
         Value::String(text) => ValueRef::Text(text.as_bytes()),
         Value::Bytes(bytes) => ValueRef::Blob(bytes),
+        // The only other value that a `Row` can have is null.
         _ => ValueRef::Null,
     }
 }
@@ -197,7 +199,9 @@ fn cell(value: ValueRef<'_>) -> Value {
     }
 }
 
-/// The kind of a declared type. Like SQLite, it looks for parts of the name.
+/// Maps a column's declared type, which can be any text in SQLite, to a `Kind`. Like SQLite's rules of type affinity,
+/// it looks for parts of the name, and the first match decides. Integers get 64 bits, and times get 6 digits after the
+/// seconds. A decimal whose precision cannot be parsed is unconstrained.
 fn kind(declared: &str) -> Kind {
     let declared = declared.to_uppercase();
     let has = |parts: &[&str]| parts.iter().any(|part| declared.contains(part));

@@ -117,6 +117,8 @@ impl Reader<'_> {
                     // The number becomes a float64 only if that keeps its digits when it is printed again in Java's
                     // format.
                     Ok(float) if keeps_digits_with(text, float, crate::java_float) => {
+                        // Even so, a text of more than 15 digits may be printed with other digits that give the same
+                        // double.
                         Loss::Shortened.note_if(is_printed_differently(text, float));
                         Ok(float.into())
                     }
@@ -176,7 +178,7 @@ impl Reader<'_> {
         let value = match (&schema.kind, schema.logical()) {
             (_, Some(Logical::Decimal(scale))) => {
                 let decimal: Decimal = text.parse()?;
-                // Like Apache, keep the digits that the schema's scale cannot hold.
+                // Like Apache's `JsonConverter`, keep the digits that the schema's scale cannot hold.
                 Some(Value::Decimal(decimal.with_scale(scale).unwrap_or(decimal)))
             }
             (_, Some(Logical::Date)) => integer(text).map(Value::Date),
@@ -273,6 +275,7 @@ impl Reader<'_> {
     /// Reads a map that is written as `[{"key": …, "value": …}, …]`.
     fn entries(&mut self, key: &Schema, value: &Schema) -> Result<Value> {
         let entry = Schema::structure([Field::new("key", key.clone()), Field::new("value", value.clone())]);
+        // `array` returns nothing but an array, so the error cannot occur.
         let Value::Array(rows) = self.array(Some(&entry))? else { return Err(mismatch(&entry, None)) };
         Ok(Value::Map(rows.iter().filter_map(|row| row.get("key").cloned().zip(row.get("value").cloned())).collect()))
     }
@@ -314,7 +317,8 @@ impl Reader<'_> {
         let fields = schema.fields();
         let in_field = |index: usize, error: Error| error.context(format_args!("field `{}`", fields[index].name));
         let mut values = Vec::with_capacity(fields.len());
-        // Members usually come in the schema's order. Those that do not are buffered here.
+        // Members usually come in the schema's order, and are then appended to `values` without a lookup. From the
+        // first field that is out of order, all are buffered here with their indexes.
         let mut displaced = Vec::new();
 
         let mut more = self.scanner.open(b'}')?;
@@ -340,7 +344,7 @@ impl Reader<'_> {
             // If the field already has a value, the object has the member twice, and the last one counts.
             Loss::DuplicateKey.note_if(!std::mem::replace(&mut values[index], value).is_null());
         }
-        // The remaining nulls are missing fields, which take their default or must be optional.
+        // The remaining nulls are missing fields or displaced nulls. They take their default or must be optional.
         for (index, value) in values.iter_mut().enumerate().skip(in_order).filter(|(_, value)| value.is_null()) {
             *value = self.null(&fields[index].schema).map_err(|error| in_field(index, error))?;
         }

@@ -214,7 +214,8 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Consumes an escape. A surrogate without its partner becomes U+FFFD, because UTF-8 cannot hold it.
+    /// Consumes the escape whose backslash is at the current position. UTF-8 cannot hold a surrogate without its
+    /// partner, so that is an error, or U+FFFD with `Syntax::Lenient`.
     fn escape(&mut self) -> Result<char> {
         if let Some(first) = self.code_unit(self.position) {
             // Each `\uXXXX` has 6 bytes. The second one is consumed only if the two form a surrogate pair.
@@ -222,7 +223,7 @@ impl<'a> Scanner<'a> {
             let letter = match char::decode_utf16(units).next() {
                 Some(Ok(letter)) => letter,
                 _ if self.syntax == Syntax::Lenient => {
-                    // The note lets the caller warn that the text was changed.
+                    // This sets a thread-local flag, which lets the caller warn that the text was changed.
                     Loss::InvalidText.note();
                     char::REPLACEMENT_CHARACTER
                 }

@@ -18,6 +18,7 @@ pub fn write_schema(out: &mut Vec<u8>, schema: &Schema, options: Options) -> Res
 }
 
 /// Appends a schema as an object. For a field of a struct, `field` is its name, which the same object holds.
+/// `options` are the converter's settings for values, such as `decimal.format`, and apply to a default value.
 fn write_field(out: &mut Vec<u8>, schema: &Schema, field: Option<&str>, options: Options) -> Result<()> {
     write_type(out, &schema.kind, options)?;
     member(out, "optional").extend_from_slice(if schema.optional { b"true" } else { b"false" });
@@ -33,7 +34,7 @@ fn write_field(out: &mut Vec<u8>, schema: &Schema, field: Option<&str>, options:
     }
     if !schema.parameters.is_empty() {
         let entries = schema.parameters.iter().map(|(key, value)| (key.clone().into(), value.clone().into()));
-        // The parameters are a map of strings, so they are written without a schema.
+        // `write_payload` writes a value as JSON. The parameters are a map of strings, which needs no schema for that.
         write_payload(member(out, "parameters"), None, &Value::Map(entries.collect()), options)?;
     }
     if let Some(default) = schema.default.as_ref().filter(|default| !default.is_null()) {
@@ -97,6 +98,7 @@ struct Node(Vec<(Text, Bytes)>);
 
 impl Node {
     fn new(input: &Bytes) -> Result<Node> {
+        // `members` returns `None` for valid JSON that is not an object.
         members(input)?.map(Node).ok_or_else(|| Error::data("a schema must be an object"))
     }
 
@@ -171,6 +173,7 @@ impl Node {
 
     /// Parses the fields of a struct. Each is a schema with its name in the member `field`.
     fn fields(&self) -> Result<Vec<Field>> {
+        // `items` returns `None` for valid JSON that is not an array.
         let items = items(self.required("fields")?)?.filter(|items| items.len() <= MAX_FIELDS);
         let items = items.ok_or_else(|| Error::data(format!("`fields` must list at most {MAX_FIELDS} fields")))?;
 

@@ -7,8 +7,8 @@ use base64::Engine;
 use super::{Options, UNION};
 use crate::{Error, Logical, Loss, Result, Schema, Struct, Type, Value, java_float};
 
-/// Appends `value` as JSON, without an envelope. It fails if the value does not match the schema, and may then have
-/// appended a part.
+/// Appends `value` as JSON, without the envelope `{"schema": …, "payload": …}`. It fails if the value does not match
+/// the schema, and may then have appended a part.
 ///
 /// Without a schema, a decimal is written as a number, and a date or a time as its number of days or milliseconds.
 pub fn write_payload(out: &mut Vec<u8>, schema: Option<&Schema>, value: &Value, options: Options) -> Result<()> {
@@ -51,7 +51,8 @@ fn write<const INSTANCE: bool>(
         }
         (Value::Bytes(bytes), None | Some(Type::Bytes)) => write_base64(out, bytes),
         (Value::Decimal(decimal), None | Some(Type::Bytes)) => match schema.map(Schema::logical) {
-            // Base64 holds only the unscaled value, so the number must have the schema's scale.
+            // Unless `decimal.format` is NUMERIC, a decimal is base64. That holds only the unscaled value, so the
+            // number must have the schema's scale. `with_scale` fails if digits would be lost.
             Some(Some(Logical::Decimal(scale))) if !options.numeric_decimals => {
                 write_base64(out, decimal.with_scale(scale)?.unscaled());
             }

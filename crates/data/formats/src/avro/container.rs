@@ -98,7 +98,8 @@ impl<'a> Blocks<'a> {
         self.schema
     }
 
-    /// The next block, or `None` at the file's end. It fails if the block decompresses to more than `max_bytes`.
+    /// The next block, or `None` at the file's end. It fails if a compressed block decompresses to more than
+    /// `max_bytes`.
     pub fn next_block(&mut self, max_bytes: usize) -> Result<Option<Block<'a>>, DataError> {
         if self.reader.rest().is_empty() {
             return Ok(None);
@@ -120,12 +121,15 @@ fn snappy_checksum(rows: &[u8]) -> [u8; 4] {
 }
 
 /// Decompresses a block with the codec that the header names. Fails if that produces more than `max_bytes`.
+/// An uncompressed block is only borrowed, so the limit does not apply to it.
 fn decompress<'a>(codec: &str, block: &'a [u8], max_bytes: usize) -> io::Result<Cow<'a, [u8]>> {
     let too_large = || io::Error::other(format!("a block has more than {max_bytes} bytes"));
     let decoder: &mut dyn Read = match codec {
         "null" => return Ok(block.into()),
         "deflate" => &mut flate2::read::DeflateDecoder::new(block),
         "zstandard" => &mut zstd::Decoder::new(block)?,
+        // The last four bytes are the checksum. Snappy's data starts with its uncompressed length, so the limit is
+        // checked before any allocation.
         "snappy" if block.len() > 4 => {
             if snap::raw::decompress_len(block)? > max_bytes {
                 return Err(too_large());

@@ -83,13 +83,15 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
             // `new` has resolved unions, so only null occurs here.
             Kind::Null | Kind::Union(_) => return visitor.visit_unit(),
             Kind::Boolean => return visitor.visit_bool(self.reader.boolean()?),
+            // A date or a time stays a number here. `deserialize_str` gives it as text.
             Kind::Int => return visitor.visit_i32(self.reader.int()?),
             Kind::Long => return visitor.visit_i64(self.reader.long()?),
             Kind::Float => return visitor.visit_f32(self.reader.float()?),
             Kind::Double => return visitor.visit_f64(self.reader.double()?),
             Kind::String => return visitor.visit_borrowed_str(self.reader.string()?),
             Kind::Enum(enumeration) => return visitor.visit_str(self.reader.symbol(enumeration)?),
-            // A string suits more visitors than bytes do, `serde_json::Value` among them.
+            // A string suits more visitors than bytes do, `serde_json::Value` among them. A decimal or a UUID gets its
+            // usual text.
             Kind::Bytes | Kind::Fixed(_) => {
                 return match self.logical_text()? {
                     Some(text) => visitor.visit_string(text),

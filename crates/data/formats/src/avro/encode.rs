@@ -159,8 +159,9 @@ impl<'a> Encoder<'a> {
             .map_or(Ok(()), |field| Err(DataError::new("the field is missing and has no default").within(&field.name)))
     }
 
-    /// Takes the branch that a wrapper or a Rust struct names, or else the first that accepts the plain value.
-    /// A wrapper is an object such as `{"long": 7}`, whose only key names a branch.
+    /// Encodes `tree` in the union `id`. It takes the branch that a wrapper or a Rust struct names, or else the first
+    /// that accepts the plain value, which is the whole tree. A wrapper is an object such as `{"long": 7}`, whose only
+    /// key names a branch.
     fn union(&mut self, id: NodeId, branches: &[NodeId], tree: &Tree, depth: usize) -> Encoded {
         let schema = self.schema;
         let start = self.out.len();
@@ -176,13 +177,15 @@ impl<'a> Encoder<'a> {
                 .or_else(|| similar.next().filter(|_| similar.next().is_none()))
         };
         let wrapper = tree.as_object().filter(|members| members.len() == 1).and_then(Members::first);
+        // `wrapped` is the branch that the key matches, exactly or loosely, and the inner value.
         let wrapped = wrapper.and_then(|(label, inner)| Some((called(label)?, inner)));
+        // Avro writes a field's default without a wrapper, so there an object is tried as a plain value first.
         let is_labelled =
             !self.is_default && wrapper.is_some_and(|(label, _)| nodes().any(|node| node.label() == label));
 
         // The branch that the value names, with the value to encode in it. `origin` is the Rust type that serde made
-        // the tree from, and `None` for JSON text. An enum variant may name a branch loosely, a JSON key must be the
-        // exact label, and a struct selects the branch with its name.
+        // the tree from: a struct's name, `variant` or `map`. It is `None` for JSON text. An enum variant may name a
+        // branch loosely, a JSON key must be the exact label, and a struct selects the branch with its name.
         let named = match (tree.origin, &tree.value) {
             (Some("variant"), _) => wrapped,
             (None, _) => wrapped.filter(|_| is_labelled),
@@ -193,7 +196,8 @@ impl<'a> Encoder<'a> {
         // The other candidates are the branches that may accept the plain value, and then a loosely named wrapper.
         let has_double = || nodes().any(|node| matches!(node.kind, Kind::Double));
         let plain = nodes().enumerate().filter(|(index, node)| match node.kind {
-            // A number prefers the double, which keeps more digits.
+            // A number prefers the double, which keeps more digits. A default keeps the order of the branches, because
+            // Avro defines it as a value of the first one.
             Kind::Float if has_double() && !is_default => false,
             // The named branch is tried first, so it is not tried again with the same value.
             _ => {
@@ -203,13 +207,16 @@ impl<'a> Encoder<'a> {
         });
         let choices = plain.map(|(index, _)| (index, tree)).chain(wrapped.filter(|_| named.is_none()));
 
+        // Each attempt first removes what the previous one has written. A union is its branch's index, and then the
+        // value.
         let mut write = |(index, tree): (usize, &Tree)| {
             self.out.truncate(start);
             write_long(self.out, index as i64);
             self.value(branches[index], tree, depth)
         };
-        // `Losses::avoid` takes the first choice that keeps the value unchanged, or else the first that succeeds. If
-        // all fail, the error of the named branch is the one to report.
+        // The other candidates are tried only if no branch is named, or the named one fails. `Losses::avoid` takes the
+        // first that keeps the value unchanged, such as without rounding, or else the first that succeeds. It returns
+        // `None` without candidates. If all fail, the error of the named branch is the one to report.
         let written = match named.map(&mut write) {
             Some(Err(error)) => Losses::avoid(choices, write).filter(Result::is_ok).or(Some(Err(error))),
             None => Losses::avoid(choices, write),

@@ -25,7 +25,8 @@ impl Node {
         }
     }
 
-    /// Appends a decimal as this bytes or fixed. It fails if the number would need rounding or has too many digits.
+    /// Appends a decimal as this schema node, which is an Avro `bytes` or `fixed`. If the node has the logical type
+    /// `decimal`, the number gets its scale, and fails if it would need rounding or exceed its precision.
     pub(crate) fn encode_decimal(&self, decimal: &Decimal, out: &mut Vec<u8>) -> data::Result<()> {
         let decimal = match self.logical {
             Some(Logical::Decimal { precision, scale }) => {
@@ -35,6 +36,7 @@ impl Node {
             _ => decimal,
         };
 
+        // These are the digits as an integer in big-endian two's complement, in at least one byte.
         let bytes = decimal.unscaled();
         // A fixed is filled from the left with the sign. Bytes get their length instead.
         if let Kind::Fixed(fixed) = &self.kind {
@@ -63,6 +65,7 @@ pub(super) fn write_decimal(bytes: &[u8], scale: u32, out: &mut Vec<u8>) -> Resu
 
 /// Parses a number that is within the limit on digits at this scale.
 pub(super) fn parse_decimal(number: &str, scale: u32) -> Result<Decimal, DataError> {
+    // `parts` fails only if the exponent is not an `i32`. The digits are validated at the end.
     let (_, digits, exponent) = decimal::parts(number).ok_or_else(too_many_digits)?;
     // The sum is the number of digits of the unscaled value. Checking it first bounds the cost of rescaling.
     if (digits.len() as i64 + exponent + i64::from(scale)).abs() > MAX_DECIMAL_DIGITS as i64 {

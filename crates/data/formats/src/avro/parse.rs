@@ -59,7 +59,9 @@ impl AvroSchema {
         Ok(())
     }
 
-    /// Whether `value` is a valid default of the type `id`. It is also false once `steps` exceeds its limit.
+    /// Whether the JSON `value` is a valid default of the type `id`. `steps` counts the work for all defaults of the
+    /// schema, and the result is false once it exceeds its limit. Without a limit, nested unions could take exponential
+    /// time, because each branch is tried on the same value.
     fn is_valid_default(&self, id: NodeId, value: &Tree, steps: &mut usize) -> bool {
         *steps += 1;
         match (&self.node(id).kind, &value.value) {
@@ -68,7 +70,9 @@ impl AvroSchema {
             (Kind::Int, Value::Number(digits)) => digits.parse::<i32>().is_ok(),
             (Kind::Long, Value::Number(digits)) => digits.parse::<i64>().is_ok(),
             (Kind::Float | Kind::Double, Value::Number(_)) => true,
+            // A string can express what a JSON number cannot, such as `NaN` or `Infinity`.
             (Kind::Float | Kind::Double, Value::String(text)) => java_float(text).is_some(),
+            // As in Java's parser, the string need not be a symbol of the enum, or have the size of the fixed.
             (Kind::String | Kind::Bytes | Kind::Fixed(_) | Kind::Enum(_), Value::String(_)) => true,
             (Kind::Array(inner), Value::Array(items)) => {
                 items.iter().all(|item| self.is_valid_default(*inner, item, steps))
@@ -76,11 +80,15 @@ impl AvroSchema {
             (Kind::Map(inner), Value::Object(members)) => {
                 members.values().all(|item| self.is_valid_default(*inner, item, steps))
             }
+            // The default may fit any branch, and not only the first.
             (Kind::Union(branches), _) => branches.iter().any(|branch| self.is_valid_default(*branch, value, steps)),
             (Kind::Record(record), Value::Object(members)) => {
+                // Each field is a step, because the loop also visits those that the value leaves out.
                 *steps += record.fields.len();
                 record.fields.iter().all(|field| match members.get(&field.name) {
                     Some(member) => self.is_valid_default(field.node, member, steps),
+                    // The field's own default fills the gap. It is not checked here, because `check_defaults` visits
+                    // the fields itself.
                     None => field.default.is_some(),
                 })
             }

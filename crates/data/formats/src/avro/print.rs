@@ -12,6 +12,7 @@ impl AvroSchema {
     /// Prints the schema, with the types of its references only by name. `normalize` is the registry's parameter of
     /// that name: it sorts properties and aliases, and unifies the numbers in defaults.
     pub(crate) fn print(&self, normalize: bool) -> String {
+        // The nodes before `first_own` come from references.
         self.run_printer(normalize, self.first_own).out
     }
 
@@ -114,7 +115,9 @@ impl Printer<'_> {
         quote(if is_error { "error" } else { node.kind.type_name() }, &mut self.out);
         if let Some(name) = node.name() {
             self.text("name", Some(name.short()));
-            // Confluent's normalization drops an empty namespace. It stays here if that could merge two types.
+            // An empty namespace takes a nested type out of the enclosing one. Confluent's normalization drops it, so
+            // the type inherits that namespace. It stays here if another type has the same short name, because the two
+            // could then get the same full name.
             let is_dropped = self.normalize && name.namespace().is_empty() && self.short_names[name.short()] == 1;
             // A namespace that equals the enclosing one is inherited, and is left out.
             self.text("namespace", Some(name.namespace()).filter(|own| *own != namespace && !is_dropped));
@@ -194,7 +197,8 @@ impl Printer<'_> {
 
         match number.filter(|number: &f64| number.is_finite()) {
             Some(number) => self.out.push_str(&java_double(number)),
-            // Any other value is printed with its keys unsorted.
+            // Any other value is printed with its keys unsorted (`false`), and its fractions as Java's
+            // `Double.toString` does.
             None => value.print(Numbers::Double, false, &mut self.out),
         }
     }

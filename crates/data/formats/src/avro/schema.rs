@@ -277,7 +277,7 @@ impl Logical {
         let number = |key: &str| u32::try_from(properties.get(key)?.as_i64()?).ok();
         Some(match (properties.get("logicalType")?.as_str()?, kind) {
             ("decimal", Kind::Bytes | Kind::Fixed(_)) => {
-                // A negative scale makes the logical type invalid. It does not mean 0.
+                // A missing scale is 0, but a negative one makes the logical type invalid, so `number` cannot read it.
                 let scale = properties.get("scale").and_then(|scale| scale.as_i64()).unwrap_or(0);
                 let precision = number("precision")?;
                 let scale = u32::try_from(scale).ok()?;

@@ -18,6 +18,7 @@ impl AvroSchema {
         let limit = out.len() + max_bytes;
         let mut printer = Printer { schema: self, reader: Reader::new(payload), out, limit, max_bytes };
         printer.value(self.root)?;
+        // This fails if bytes are left after the value.
         printer.reader.finish()
     }
 }
@@ -78,6 +79,8 @@ impl Printer<'_> {
 
         match &self.schema.node(branch).kind {
             Kind::Null | Kind::Boolean => false,
+            // A wrapper has exactly one key. An earlier map may accept any object, and an earlier record may accept one
+            // whose keys are all among its fields.
             Kind::Record(own) => {
                 let has_fields = |other: &Record| {
                     own.fields.iter().all(|wanted| other.fields.iter().any(|field| field.name == wanted.name))
@@ -87,16 +90,18 @@ impl Printer<'_> {
                         matches!(kind, Kind::Map(_)) || matches!(kind, Kind::Record(record) if has_fields(record))
                     })
             }
+            // The keys of a map may happen to be the fields of an earlier record.
             Kind::Map(_) => starts_with_label() || earlier.any(|kind| matches!(kind, Kind::Record(_))),
             // The encoder also accepts an array of numbers as bytes.
             Kind::Array(_) => earlier.any(|kind| matches!(kind, Kind::Bytes | Kind::Fixed(_))),
             // The encoder prefers the double for a plain number, wherever that branch is.
             Kind::Float if nodes().any(|node| matches!(node.kind, Kind::Double)) => true,
-            // A decimal with more digits than its precision is not accepted by its own branch.
-            // So it is tried even without an earlier branch. `branch_for` returns the branch that the encoder selects.
+            // A decimal with more digits than its precision is not accepted by its own branch, so even a later branch
+            // may take it. `branch_for` returns the branch that the encoder selects.
             Kind::Bytes | Kind::Fixed(_) if nodes().filter(|node| !matches!(node.kind, Kind::Null)).count() > 1 => {
                 self.schema.branch_for(id, branches, json) != Some(branch)
             }
+            // An earlier null branch accepts only null, so it needs no trial.
             _ => {
                 earlier.any(|kind| !matches!(kind, Kind::Null))
                     && self.schema.branch_for(id, branches, json) != Some(branch)
@@ -105,6 +110,7 @@ impl Printer<'_> {
     }
 
     fn record(&mut self, record: &Record) -> Written {
+        // `enter` fails beyond the limit on nesting, or on the number of fields that the payload's size allows.
         self.reader.enter(record.fields.len())?;
         self.out.push(b'{');
         for field in &record.fields {

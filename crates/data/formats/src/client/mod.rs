@@ -19,6 +19,7 @@ pub use self::types::{Compatibility, Definition, Reference, Registered, Version}
 use crate::Error;
 use crate::wire::SchemaId;
 
+/// The `error_code` in the body of the registry's response for an unknown schema.
 const SCHEMA_NOT_FOUND: u32 = 40403;
 
 /// A connection pool to one registry. Clones share it.
@@ -77,6 +78,8 @@ impl Client {
         Ok(self.schema_with_guid(id, subject).await?.definition)
     }
 
+    /// Like `schema`, but also returns the GUID. A numeric id is unique only within a context, which is a namespace of
+    /// the registry, and `subject` selects that context. A GUID is unique across contexts.
     pub(crate) async fn schema_with_guid(&self, id: SchemaId, subject: Option<&str>) -> Result<Identified, Error> {
         let request = match id {
             // No schema has a negative id, so the request is not needed.

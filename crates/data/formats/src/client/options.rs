@@ -47,6 +47,7 @@ impl ClientOptions {
     /// Reads the keys of Confluent's serializers, and ignores all others: `schema.registry.url`,
     /// `schema.registry.ssl.*`, and, with or without the prefix `schema.registry.`, `basic.auth.user.info`,
     /// `bearer.auth.token`, `http.read.timeout.ms` and `max.retries`.
+    /// It fails without a URL. If both Basic credentials and a token are given, the later property wins.
     pub fn from_properties<'a>(properties: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, Error> {
         let mut options = Self::new("");
         for (key, value) in properties.into_iter() {
@@ -54,7 +55,8 @@ impl ClientOptions {
             let unprefixed = key.strip_prefix("schema.registry.");
             // The flag is whether the key has the prefix. Without it, `ssl.*` keys belong to the Kafka client.
             match (unprefixed.unwrap_or(key), unprefixed.is_some()) {
-                // Empty values are kept here, because an empty `ssl.endpoint.identification.algorithm` has a meaning.
+                // Empty values are kept here: an empty `ssl.endpoint.identification.algorithm` disables host name
+                // checks.
                 (name, true) if name.starts_with("ssl.") => _ = options.ssl.insert(name.to_owned(), value.to_owned()),
                 _ if value.is_empty() => {}
                 ("url", true) => options.urls = Self::new(value).urls,

@@ -102,9 +102,11 @@ impl Client {
         Ok(Some(false))
     }
 
-    /// Whether the id is registered under the wanted subject.
-    /// Without a `named` subject, the subjects are the schema's record names after the `prefix`, and the id is of the
-    /// `context`, which has the form `:.name:`.
+    /// Whether the id is registered under the subject `named`. Without `named`, any subject counts that is `prefix`
+    /// followed by one of the schema's record names.
+    ///
+    /// A context is a separate namespace of subjects and ids. Without `named`, the id is looked up in `context`, which
+    /// has the form `:.name:`, or else in the default context.
     async fn find_registration(
         &self,
         id: SchemaId,
@@ -123,7 +125,8 @@ impl Client {
         let wanted: Vec<String> = match named {
             Some(subject) => vec![subject],
             None => {
-                // A subject of the schema supplies the context in which its references are resolved.
+                // `resolve` fetches the schemas that this one references, and parses it. A subject of the schema
+                // supplies the context in which they are looked up.
                 let resolved = self.resolve(definition.clone(), subjects.first().map(String::as_str)).await?;
                 let context = context.unwrap_or_default();
                 let names = record_names(resolved.schema());
@@ -137,9 +140,9 @@ impl Client {
             }
         };
 
-        // The list lacks aliases and the subjects that this client may not see. It can also come from a registry's
-        // cache, which the response to a failed lookup never does.
-        // So each wanted subject is also queried directly.
+        // `subjects` lacks aliases, which are other names for a subject, and the subjects that this client may not see.
+        // It can also come from a registry's cache, which the response to a failed lookup never does. So the wanted
+        // subjects are also queried directly. Those beyond `MAX_LOOKUPS` count only if they were listed.
         for subject in wanted.iter().take(MAX_LOOKUPS) {
             if self.has_version_with(subject, &definition, id).await? {
                 return Ok(true);
@@ -148,7 +151,7 @@ impl Client {
         Ok(false)
     }
 
-    /// Whether the subjects of an id include this one, or its namesake in another context.
+    /// Whether the subjects of an id include this one, or its namesake: a subject of that name in another context.
     ///
     /// Each context counts its ids from 1. So if the client's own context has the subject, a namesake's id does not
     /// count: it would also let in the unrelated schema that has the same id there. A GUID is never ambiguous.

@@ -76,8 +76,9 @@ struct Pending {
 }
 
 impl Client {
-    /// Fetches the references of a definition, transitively, and parses it. A reference that names no context is in
-    /// the context of `subject`.
+    /// Fetches the references of a definition, transitively, and parses it. A context is a namespace of the registry,
+    /// which a subject names with the prefix `:.context:`. The definition's references default to the context of
+    /// `subject`.
     pub async fn resolve(&self, definition: Definition, subject: Option<&str>) -> Result<ResolvedSchema, Error> {
         let invalid = |reason: String| Err(SchemaError::new(reason).into());
         let mut resolved = Vec::new();
@@ -103,7 +104,8 @@ impl Client {
             if chain.iter().flat_map(|pending| &pending.origin).any(|(ancestor, _)| *ancestor == reference) {
                 return invalid(format!("the reference {:?} is part of a cycle", reference.name));
             }
-            // A name that several schemas refer to is fetched once.
+            // The parser finds a reference by its name alone, so each name is fetched once, and its first reference
+            // wins.
             if !names.insert(reference.name.clone()) {
                 continue;
             }
@@ -113,8 +115,8 @@ impl Client {
                 return invalid(format!("the references exceed the limit of {limits}"));
             }
 
-            // A soft-deleted schema may refer to a soft-deleted version. The latest version is the latest live one.
-            // The version -1 means the latest.
+            // The version -1 means the latest one that is not deleted. A numbered version may be soft-deleted, because
+            // a soft-deleted schema may refer to such a version.
             let version = Some(reference.version).filter(|version| *version != -1);
             let include_deleted = version.is_some();
             let found = self.version(&reference.subject, version, include_deleted).await?.definition;

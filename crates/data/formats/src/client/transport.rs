@@ -101,10 +101,11 @@ impl Transport {
             .map_err(|error| Error::Unavailable(format!("the response is not that of a Schema Registry: {error}")))
     }
 
-    /// Returns the body of a successful response.
-    /// After a retriable error it tries the next URL, and it backs off after each round through all of them.
+    /// Returns the body of a successful response. After a retriable error it tries the next URL, and it backs off after
+    /// each round through all of them. A failed connection and the statuses 408, 429 and 5xx are retriable.
     pub async fn execute(&self, request: Request) -> Result<Vec<u8>, Error> {
-        // URL parsers remove these segments, so the request would reach another resource.
+        // URL parsers remove these segments, so the request would reach another resource. The message assumes that the
+        // segment is a subject's name.
         if let Some(segment) = request.segments.iter().find(|segment| matches!(segment.as_str(), "" | "." | "..")) {
             return Err(Error::Config(format!("{segment:?} is not a valid subject")));
         }

@@ -31,7 +31,8 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Reports a broken rule. The report replaces `{reader}` and `{writer}` with "the new schema" and "the old schema".
+    /// Reports a broken rule. The report replaces `{reader}` and `{writer}` with "the new schema" and "the old schema",
+    /// or the reverse.
     fn fail(&mut self, rule: &'static str, reader: NodeId, writer: NodeId, explanation: &str) {
         // The descriptions are built only if the difference is listed and not just counted.
         let is_listing = self.report.is_listing();
@@ -40,7 +41,8 @@ impl Comparison<'_> {
         self.report.add(rule, writer, reader, explanation);
     }
 
-    /// Applies the resolution rule for the kinds of two types.
+    /// Applies Avro's resolution rule for the kinds of two types. An incompatibility is added to the report, and the
+    /// result is still `Ok`: an error only means that the check has exceeded a limit.
     fn compare_kinds(&mut self, reader: NodeId, writer: NodeId) -> Checked {
         let reader_node = self.reader.node(reader);
         let writer_node = self.writer.node(writer);
@@ -52,6 +54,8 @@ impl Comparison<'_> {
         }
 
         match (&reader_node.kind, &writer_node.kind) {
+            // The data may have any branch of a writer's union, so each of them must be readable by some branch of the
+            // reader. A type that is not a union counts as its own single branch.
             (Kind::Union(readers), Kind::Union(writers)) => {
                 for branch in writers {
                     self.find_branch(reader, readers, writer, *branch)?;
@@ -63,6 +67,7 @@ impl Comparison<'_> {
                     self.find_branch(reader, &[reader], writer, *branch)?;
                 }
             }
+            // In the path of a difference, `[]` stands for an array's items, and `{}` for a map's values.
             (Kind::Array(reader), Kind::Array(writer)) => self.compare("[]".to_owned(), *reader, *writer)?,
             (Kind::Map(reader), Kind::Map(writer)) => self.compare("{}".to_owned(), *reader, *writer)?,
             (Kind::Record(reader), Kind::Record(writer)) => self.records(reader, writer)?,
@@ -76,6 +81,7 @@ impl Comparison<'_> {
             | (Kind::Double, Kind::Int | Kind::Long | Kind::Float)
             | (Kind::String, Kind::Bytes)
             | (Kind::Bytes, Kind::String) => {}
+            // What is left of the same kind are equal primitives, and fixed types of equal size.
             _ if is_same_kind => {}
             _ => {
                 let explanation = "{reader} cannot read the type in {writer}; Avro promotes only int to long to float \
@@ -146,6 +152,7 @@ impl Comparison<'_> {
                     let explanation = "the field is missing in {writer} and has no default in {reader}";
                     self.report.enter(segment)?;
                     let described = Some(self.reader.describe(field.node));
+                    // The writer's description is `None`, because it lacks the field.
                     self.report.add("READER_FIELD_MISSING_DEFAULT_VALUE", None, described, explanation);
                     self.report.leave();
                 }

@@ -61,7 +61,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Reports a broken rule. `None` is a side that lacks the subschema. The report replaces `{reader}` and `{writer}`
-    /// with "the new schema" and "the old schema".
+    /// with "the new schema" and "the old schema", or the reverse.
     fn fail(&mut self, rule: &'static str, reader: Option<Id>, writer: Option<Id>, explanation: &str) {
         // The descriptions are built only if the difference is listed and not just counted.
         let is_listing = self.report.is_listing();
@@ -71,6 +71,8 @@ impl<'a> Comparison<'a> {
     }
 
     /// Applies the rule for the shapes of two subschemas.
+    /// A shape is what a subschema describes, such as a number with its bounds. A broken rule goes to the report, and
+    /// is not an `Err`.
     fn shapes(&mut self, reader: Id, writer: Id) -> Checked {
         let mut broken_rule = None;
         match (self.reader.shape(reader), self.writer.shape(writer)) {
@@ -83,7 +85,7 @@ impl<'a> Comparison<'a> {
             (Shape::Combined(read_as, read), Shape::Combined(written_as, written)) => {
                 broken_rule = self.combinations((*read_as, read), (*written_as, written))?;
             }
-            // The reader has alternatives, and one of them must accept the writer.
+            // The reader has alternatives, or an `allOf` with a single part, and one of them must accept the writer.
             (Shape::Combined(combinator, read), _) if *combinator != Combinator::All || read.len() == 1 => {
                 self.any_pair(read.iter().map(|branch| (*branch, writer)).collect(), reader, writer)?;
             }
@@ -112,6 +114,7 @@ impl<'a> Comparison<'a> {
             }
             (Shape::Array(read), Shape::Array(written)) => self.arrays(read, written)?,
             (Shape::Object(read), Shape::Object(written)) => self.objects(read, written)?,
+            // An enum maps each value's comparable text to its text for messages. A const has the same two texts.
             (Shape::Enum(read), Shape::Enum(written)) => {
                 // `spend` counts work against the check's limit on steps.
                 self.report.spend(written.len())?;

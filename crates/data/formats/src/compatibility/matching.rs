@@ -1,11 +1,13 @@
-//! Maximum bipartite matching by augmenting paths, which pairs the branches of two combinations.
+//! Maximum bipartite matching by augmenting paths. A compatibility check uses it to pair each subschema in a list of
+//! the writer's, such as a `oneOf`, with a different one of the reader's that accepts it.
 
 use std::collections::VecDeque;
 
 use super::{Checked, Report};
 
 /// The size of a maximum matching. `edges[left]` lists the right vertices that `left` may be paired with.
-/// `rights` is the number of right vertices. It fails if the work exceeds the limit on steps in `report`.
+/// `rights` is the number of right vertices. `report` counts the steps of the whole compatibility check, and this
+/// fails once they exceed its limit.
 pub(super) fn maximum_matching(edges: &[Vec<usize>], rights: usize, report: &mut Report) -> Checked<usize> {
     // The current partner of each vertex.
     let mut left_of = vec![None; rights];

@@ -71,6 +71,8 @@ pub(crate) fn check(
         (Schema::Json(reader), Schema::Json(writer)) => json::check(reader, writer, policy, &mut report)?,
         (Schema::Protobuf(reader), Schema::Protobuf(writer)) => protobuf::check(reader, writer, &mut report)?,
         _ => {
+            // The formats differ, which only the compatibility level NONE allows. `add` takes the writer's and the
+            // reader's value, and shows them as the old and the new one according to the direction.
             let [reader, writer] = [reader, writer].map(|schema| Some(schema.schema_type().to_string()));
             report.add("SCHEMA_TYPE_CHANGED", writer, reader, "the schema type can change only under the level NONE");
         }

@@ -10,7 +10,8 @@ use crate::protobuf::{ProtobufSchema, has_presence};
 /// Adds to `report` each reason why `reader` cannot read data of `writer`. It fails only if the check exceeds a limit.
 ///
 /// `report.add` takes the rule, the writer's side, the reader's side and an explanation. `None` is a side that lacks
-/// the element. `enter` and `leave` maintain the path that a difference is reported at.
+/// the element. In an explanation, the report replaces `{reader}` and `{writer}` with the names of the two schemas.
+/// `enter` and `leave` maintain the path that a difference is reported at.
 pub(super) fn check(reader: &ProtobufSchema, writer: &ProtobufSchema, report: &mut Report) -> Checked {
     let reader = reader.file();
     let writer = writer.file();
@@ -40,6 +41,8 @@ pub(super) fn check(reader: &ProtobufSchema, writer: &ProtobufSchema, report: &m
 }
 
 /// Compares two versions of a message: the writer's fields, the reader's required fields, and the reader's oneofs.
+/// Adds each incompatibility to `report`, at the path that `enter` and `leave` maintain. Fails only if `enter` reaches
+/// the limit on the comparison's depth or steps.
 fn messages(reader: &MessageDescriptor, writer: &MessageDescriptor, report: &mut Report) -> Checked {
     let oneofs: HashMap<_, _> = real_oneofs(reader).map(|oneof| (oneof.name().to_owned(), oneof)).collect();
     for written in writer.fields() {
@@ -53,7 +56,10 @@ fn messages(reader: &MessageDescriptor, writer: &MessageDescriptor, report: &mut
                 let explanation = format!("the oneof {oneof} has this field in {{writer}} but not in {{reader}}");
                 report.add("ONEOF_FIELD_REMOVED", Some(describe(&written)), None, &explanation);
             }
+            // The writer's field is in no oneof, or in one that the reader lacks. `moves_into` checks below whether it
+            // may join a oneof of the reader.
             (_, Some(read)) => fields(&read, &written, report),
+            // Confluent's registry rejects this too, although the reader could skip the field.
             (None, None) if written.cardinality() == Cardinality::Required => {
                 let explanation = "the field is required in {writer} and missing in {reader}";
                 report.add("REQUIRED_FIELD_REMOVED", Some(describe(&written)), None, explanation);

@@ -59,8 +59,9 @@ impl Report {
         }
     }
 
-    /// Starts the comparison of two types. The caller compares them, and passes the result to `end_pair`.
-    /// Returns `None` if the verdict on this pair is known and has been counted.
+    /// Starts the comparison of a type in the reader's schema with one in the writer's. The caller compares them, and
+    /// passes the result to `end_pair`. Returns `None` if the caller must skip the pair: its verdict is known and has
+    /// been counted, or it is still being compared, as with a recursive type.
     pub fn begin_pair<T>(&mut self, reader: &T, writer: &T) -> Option<Visit> {
         let key = (std::ptr::from_ref(reader).addr(), std::ptr::from_ref(writer).addr());
         let is_listing = self.is_listing();

@@ -52,8 +52,9 @@ pub(super) fn bundle<'a>(documents: &'a Documents<'a>) -> Built<Bundle> {
 struct Builder<'a> {
     documents: &'a Documents<'a>,
     bundle: Bundle,
-    /// The subschemas that references lead to, and the index of each by the keys of these locations.
+    /// The subschemas that references lead to, each with its dynamic scope.
     targets: Vec<(Location<'a>, Scope<'a>)>,
+    /// The index in `targets`, by the locations of the scope and the target. Each is a document and a byte offset.
     indexes: HashMap<Vec<(usize, usize)>, usize>,
     bytes: usize,
 }
@@ -100,8 +101,9 @@ impl<'a> Builder<'a> {
         Ok(Value::Object(out))
     }
 
-    /// One keyword of `parent` in draft 2020-12. Registration has checked the type of its value wherever it applies.
-    /// `at` is the keyword's value. The result is the new keyword with its value, or `None` to drop it.
+    /// Rewrites one keyword of the subschema `parent` for draft 2020-12. `at` is the keyword's value. The result is the
+    /// new keyword with its value, or `None` to drop it. The types of the values were checked when the schema was
+    /// registered, so a wrong type is no error here.
     fn keyword(
         &mut self,
         parent: Location<'a>,
@@ -114,7 +116,9 @@ impl<'a> Builder<'a> {
         let is_tuple = parent.tree.get("items").is_some_and(|items| items.as_array().is_some());
         Ok(Some(match (keyword, &at.tree.value) {
             ("$ref", Text(uri)) => (keyword, self.reference(parent, keyword, uri, scope)?),
-            // Without an anchor, this is a second `$ref`.
+            // `reference` resolves the dynamic scope, and returns a plain pointer into `$defs`. The validator treats a
+            // `$dynamicRef` without an anchor like `$ref`, and the other name keeps it from replacing a `$ref` beside
+            // it.
             ("$dynamicRef" | "$recursiveRef", Text(uri)) => {
                 ("$dynamicRef", self.reference(parent, keyword, uri, scope)?)
             }
@@ -127,6 +131,7 @@ impl<'a> Builder<'a> {
             }
             // A negative minimum restricts nothing.
             ("minLength" | "minItems" | "minProperties", Number(digits)) if digits.starts_with('-') => return Ok(None),
+            // These have no subschemas and need no translation.
             ("minimum" | "maximum" | "exclusiveMinimum" | "exclusiveMaximum" | "multipleOf", Number(_))
             | ("minLength" | "minItems" | "minProperties" | "minContains", Number(_))
             | ("maxLength" | "maxItems" | "maxProperties" | "maxContains", Number(_))
@@ -152,7 +157,8 @@ impl<'a> Builder<'a> {
             | ("dependencies" | "dependentRequired" | "dependentSchemas", Object(_)) => {
                 (keyword, self.members(keyword, at, scope)?)
             }
-            // Annotations and unknown keywords do not validate.
+            // Annotations, unknown keywords and an empty `allOf` restrict nothing. Draft 4's flags were applied above,
+            // and definitions are copied only where a reference leads to them.
             _ => return Ok(None),
         }))
     }
@@ -176,6 +182,7 @@ impl<'a> Builder<'a> {
         let mut text = String::new();
         let sort_keys = false;
         at.tree.print(Numbers::AsWritten, sort_keys, &mut text);
+        // `count` is the number of JSON values in the tree.
         self.spend(text.len() + at.tree.count() * ITEM_BYTES)?;
         serde_json::from_str(&text).map_err(|error| self.documents.error(at, error.to_string()))
     }
@@ -231,8 +238,7 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// Earlier drafts ignore the keyword.
-/// The result is the first draft that has it.
+/// The first draft that has the keyword. Earlier drafts ignore it.
 fn first_draft(keyword: &str) -> Draft {
     match keyword {
         "const" | "contains" | "propertyNames" => Draft::Six,

@@ -83,14 +83,17 @@ impl JsonSchema {
     /// Fails if the estimated size of its compiled patterns exceeds `max_pattern_bytes`.
     fn compile(&self, max_pattern_bytes: usize) -> Result<Compiled, SchemaError> {
         let unusable = |reason: String| SchemaError::new(format!("cannot validate with this schema: {reason}"));
+        // `print` returns the schema's text. Normalizing would sort its keys.
         let normalize = false;
         let text = self.print(normalize);
         let references = Vec::from_iter(&self.references);
+        // `with_documents` parses the references, and gives the closure an index that resolves `$ref` across them.
         let Bundle { schema, patterns, pattern_bytes } =
             super::with_documents(&text, &crate::tree::parse(&text)?, &references, |documents| {
                 if self.model.has_dynamic_references {
-                    // A cycle that reads no value spends no step. Parsing accepts it, so that stored schemas load.
-                    // Building the model with dynamic references followed finds such a cycle. The model itself is not
+                    // A cycle of references that reads no part of a document escapes the limit on validation steps.
+                    // Parsing accepts one through dynamic references, so that stored schemas load. Building the
+                    // schema's model with those references followed fails for such a cycle, and the model itself is not
                     // needed.
                     let follows_dynamic = true;
                     Model::build(documents, follows_dynamic)?;
@@ -102,9 +105,12 @@ impl JsonSchema {
             return Err(unusable(format!("its compiled patterns could exceed the limit of {max_pattern_bytes} bytes")));
         }
 
-        // The bundle's patterns are already in the engine's syntax, so the validator must not translate them again.
+        // The bundle has translated the patterns into the regex engine's syntax, so the validator must not do that
+        // again. `MAX_COMPILED_BYTES` limits each single pattern.
         let engine = PatternOptions::fancy_regex().syntax(PatternSyntax::Engine).size_limit(MAX_COMPILED_BYTES);
         let options = jsonschema::options_for().with_draft(Draft::Draft202012).should_validate_formats(false);
+        // `offline` keeps the validator from fetching references, all of which are in the bundle. If an error is about
+        // a translated pattern, the message shows the original.
         match options.with_pattern_options(engine).offline().build(&schema) {
             Ok(validator) => Ok(Compiled { validator, patterns }),
             Err(error) => Err(unusable(match error.instance().as_str().and_then(|text| patterns.get(text)) {

@@ -91,8 +91,9 @@ pub(super) struct Documents<'a> {
 }
 
 impl<'a> Documents<'a> {
-    /// Indexes the ids, anchors and base URIs of a schema and its references. `trees` has the parsed text of each
-    /// reference. A reference without `$schema` has the schema's draft.
+    /// Indexes the ids, anchors and base URIs of a schema and its references, the other schemas that it names in the
+    /// registry. `trees` has the parsed text of each reference, in the same order. Without `$schema`, the schema is
+    /// draft 7, and a reference has the schema's draft.
     pub fn index(
         text: &'a str,
         root: &'a Tree,
@@ -122,9 +123,10 @@ impl<'a> Documents<'a> {
             let root = this.root(document);
             let name = this.documents[document].name;
             let base = match name {
+                // `walk` applies the schema's own `$id` to this base.
                 None => default.clone(),
-                // A reference's name is a URI relative to the schema's `$id`. If it is not a valid one, the document
-                // gets a generated base.
+                // A reference is indexed under its name as written, and under that name as a URI relative to the
+                // schema's `$id`. If it is not a valid one, the document gets a generated base.
                 Some(name) => {
                     this.named.insert(name.trim_end_matches('#').to_owned(), root);
                     let fallback = || join(&default, &format!("reference-{document}"));

@@ -21,6 +21,7 @@ use crate::tree::{Numbers, Tree};
 #[derive(Debug)]
 pub struct JsonSchema {
     tree: Tree,
+    /// The form in which schemas are compared for compatibility.
     pub(crate) model: Model,
     references: Vec<ResolvedReference>,
     /// Built on first use, since a registry validates no data.
@@ -30,12 +31,14 @@ pub struct JsonSchema {
 impl JsonSchema {
     pub(crate) fn parse(text: &str, references: &[&ResolvedReference]) -> Result<Self, SchemaError> {
         let tree = crate::tree::parse(text)?;
+        // With `true`, a dynamic reference would count as all of its possible targets. Such a model is not used to
+        // compare schemas.
         let follows_dynamic = false;
         let model = with_documents(text, &tree, references, |documents| Model::build(documents, follows_dynamic))?;
         Ok(Self { tree, model, references: references.iter().copied().cloned().collect(), validator: OnceLock::new() })
     }
 
-    /// The text that the registry stores. Normalizing sorts the keys.
+    /// The text that the registry stores. Fractions are printed as by Java's `BigDecimal`. Normalizing sorts the keys.
     pub(crate) fn print(&self, normalize: bool) -> String {
         let mut text = String::new();
         self.tree.print(Numbers::BigDecimal, normalize, &mut text);
@@ -48,6 +51,9 @@ impl JsonSchema {
 }
 
 /// Parses the references, and calls `build` with the index that resolves `$ref` across them and the schema.
+///
+/// `text` and `tree` are the schema's source and its parsed JSON. The references are the other registered schemas that
+/// it names. The index borrows their trees, which are local to this function, so it cannot be returned.
 fn with_documents<T>(
     text: &str,
     tree: &Tree,

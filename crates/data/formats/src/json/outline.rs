@@ -1,4 +1,5 @@
-//! The types that a JSON Schema allows for a value and for its properties, for input that has no types of its own.
+//! The types that a JSON Schema allows for a value and for its properties. They decide how input without types of its
+//! own, such as a CSV cell, becomes JSON.
 
 use super::JsonSchema;
 use super::model::{Combinator, Id, Model, Object, Shape};
@@ -111,14 +112,16 @@ impl Model {
             Shape::Object(object) => match name.and_then(|name| object.properties.get(name)) {
                 Some(property) => self.types(*property),
                 None => {
-                    // The patterns are not matched against the name, so the types of all of them count.
+                    // `additionalProperties` or a schema of `patternProperties` applies. The patterns are not matched
+                    // against the name, so the types of all of them count.
                     let others = object.patterns.values().chain([&object.additional]);
                     Types::combined(Combinator::Any, others.map(|other| self.types(*other)))
                 }
             },
             Shape::Combined(combinator, parts) => {
                 let parts: Vec<Types> = parts.iter().map(|part| self.property_types(*part, name)).collect();
-                // An alternative that is silent about the property would hide the type that another one gives it.
+                // An alternative of `anyOf` or `oneOf` that does not mention the property allows every type, which
+                // would hide the type that another one declares for it.
                 let is_declared = parts.iter().any(|part| ![Types::ALL, Types::NONE].contains(part));
                 // So if any part allows some types but not all, the parts that allow everything are left out.
                 Types::combined(*combinator, parts.into_iter().filter(|part| !is_declared || *part != Types::ALL))

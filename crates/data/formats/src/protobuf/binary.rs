@@ -103,7 +103,8 @@ impl<'a> Message<'a> {
         let mut entries = Vec::new();
         let mut unknown = [Vec::new(), Vec::new()];
         let depth = deeper(depth)?;
-        // For each oneof, the number of its last member and the index from which that member was set.
+        // For each oneof, the field number of the member that is set, and the index in `entries` at which that member
+        // has taken over. No field has the number 0.
         let mut chosen = vec![(0, 0); kind.oneofs().len()];
         let mut highest = 0;
 
@@ -133,13 +134,14 @@ impl<'a> Message<'a> {
             }
         }
 
-        // Drop the entries of each oneof that came before its last member. The stable sort keeps the order within a
-        // field.
+        // Drop the entries of each oneof that came before its final member took over. `count` is the entry's index plus
+        // 1.
         let mut count = 0;
         entries.retain(|entry| {
             count += 1;
             entry.oneof.and_then(|oneof| chosen.get(oneof as usize)).is_none_or(|(_, first)| count > *first)
         });
+        // `get` needs this order. The sort is stable, so it keeps the order within a field.
         entries.sort_by_key(|entry| entry.number);
         Ok(Message { entries, unknown, depth })
     }
@@ -245,6 +247,7 @@ pub(crate) struct Field {
 impl Field {
     pub fn of(field: &FieldDescriptor) -> Field {
         // Google's libraries always write both fields of a map's entry.
+        // Otherwise, a field has presence if leaving it unset differs from setting its default value.
         let has_presence = has_presence(field) || field.parent_message().is_map_entry();
         let is_repeated = field.is_list() || field.is_map();
         let is_group = field.is_group();

@@ -64,7 +64,8 @@ struct Files<'a> {
 }
 
 impl Files<'_> {
-    /// Links the imports of `file`, transitively, but not the file itself. Fails on a cycle or a missing import.
+    /// Links the imports of `file`, transitively, but not the file itself. To link a file is to resolve its type names
+    /// and add it to `linker`. Fails on a cycle, on a missing import, and on imports that nest too deeply.
     fn add_imports(&mut self, file: &FileDescriptorProto) -> Result<(), SchemaError> {
         let too_deep = || SchemaError::new(format!("imports nest deeper than the limit of {MAX_REFERENCE_DEPTH}"));
         self.chain.push(file.name().to_owned());
@@ -79,7 +80,9 @@ impl Files<'_> {
                 return Err(too_deep());
             }
             // A file in `depths` is already linked. `add` links any other, and is false if it does not exist.
+            // `in_reference` attributes an error to the innermost imported file that has caused it.
             if !self.depths.contains_key(import) && !self.add(import).map_err(|error| error.in_reference(import))? {
+                // This is the line and column of the import statement.
                 let position = link::position(file.source_code_info.as_ref(), &[DEPENDENCY, index]);
                 let reason = format!("import '{import}' not found; add a reference with that name");
                 return Err(SchemaError { position, ..SchemaError::new(reason) });

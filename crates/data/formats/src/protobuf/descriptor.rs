@@ -21,7 +21,7 @@ pub(super) fn compile(bytes: &[u8], references: &[&ResolvedReference]) -> Result
             SchemaError::new(format!("the schema is neither Protobuf text nor a base64 FileDescriptorProto: {error}"))
         })?;
         let text = print::print(&file, Style::Descriptor);
-        // The references were checked with the original input, but the printed text can be larger than that.
+        // The printed text can be larger than the input, so it is checked. The references were checked with the input.
         crate::schema::limits::check_sizes(&text, &[])?;
         // A position in the generated text would not help the client.
         compile::compile(&text, references).map_err(|error| SchemaError { position: None, ..error })
@@ -66,7 +66,7 @@ fn rewrite_options(message: &mut DynamicMessage) -> Result<(), DecodeError> {
     Ok(())
 }
 
-/// An options message with the same options, each as a name and a literal in `uninterpreted_option`.
+/// An options message with the same options, each as a name and a literal in `uninterpreted_option` (field 999).
 fn uninterpreted(options: &DynamicMessage) -> Result<DynamicMessage, DecodeError> {
     const UNINTERPRETED_OPTION: u32 = 999;
     // The flag in each tuple is whether the option is an extension, whose name is printed in parentheses.
@@ -84,12 +84,13 @@ fn uninterpreted(options: &DynamicMessage) -> Result<DynamicMessage, DecodeError
         }
     }
 
-    // The linker keeps options without a usable definition in this field, already in uninterpreted form.
+    // When Vltava compiles a schema, it keeps each option that it cannot interpret in the unknown field
+    // `OPAQUE_OPTION`, as an encoded `UninterpretedOption`.
     for field in options.unknown_fields().filter(|field| field.number() == OPAQUE_OPTION) {
         let mut bytes = Vec::new();
         field.encode(&mut bytes);
         let mut bytes = &bytes[..];
-        // Skip the key, so that the option can be encoded under the standard field number.
+        // Skip the field's tag, so that the option can be encoded under the standard field number.
         decode_key(&mut bytes)?;
         let option = UninterpretedOption::decode_length_delimited(bytes)?;
         prost_reflect::prost::encoding::message::encode(UNINTERPRETED_OPTION, &option, &mut encoded);

@@ -1,4 +1,5 @@
-//! Encodes a tree in Protobuf's JSON mapping. Fields are written by their numbers, and map entries as they are given.
+//! Encodes a `Tree`, a parsed JSON value, by Protobuf's JSON mapping. Fields are written in the order of their numbers,
+//! and map entries in the given order.
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
@@ -53,6 +54,7 @@ fn any(kind: &MessageDescriptor, members: &Members, depth: usize, out: &mut Vec<
         Some(value) => encode(&packed, value, depth, &mut payload)?,
         None => fields(&packed, members, deeper(depth)?, &mut payload)?,
     }
+    // The URL is field 1, and the payload is field 2.
     write_scalars(kind, &[Scalar::Text(url), Scalar::Bytes(&payload)], out)
 }
 
@@ -63,14 +65,15 @@ fn fields(kind: &MessageDescriptor, members: &Members, depth: usize, out: &mut V
         field(&target, tree, depth, out).map_err(|error| error.within(name))?;
     }
 
-    // Those are base64 in `@unknown` and `@trailing`. To restore the original bytes, the first are merged with the
-    // known fields by number, and the second follow at the end.
+    // The unknown fields are base64 in `@unknown` and `@trailing`. To restore the original bytes, the first are merged
+    // with the known fields by number, and the second follow at the end.
     let [in_order, trailing] = UNKNOWN_KEYS.map(|key| members.get(key).map(|tree| unknown(kind, tree)).transpose());
     if let Some(bytes) = in_order? {
         let all = [out.split_off(start), bytes].concat();
         let mut rest = &all[..];
         let mut entries = Vec::new();
         while !rest.is_empty() {
+            // `read` consumes one field, and also returns its bytes. 0 is the depth of nesting.
             entries.push(Entry::read(&mut rest, 0)?);
         }
         entries.sort_by_key(|(entry, _)| entry.number);
@@ -80,8 +83,7 @@ fn fields(kind: &MessageDescriptor, members: &Members, depth: usize, out: &mut V
     Ok(())
 }
 
-/// The fields that an object sets, by their numbers.
-/// Each comes with its name in the object and its value.
+/// The fields that an object sets, sorted by their numbers. Each comes with its name in the object and its value.
 fn given<'t>(kind: &MessageDescriptor, members: &'t Members) -> Encoded<Vec<(Field, &'t str, &'t Tree)>> {
     let mut given = Vec::with_capacity(members.len());
     for (name, tree) in members {
@@ -92,8 +94,9 @@ fn given<'t>(kind: &MessageDescriptor, members: &'t Members) -> Encoded<Vec<(Fie
             Some(field) if !matches!(tree.value, Value::Null) || takes_null(&field) => {
                 given.push((field, &**name, tree))
             }
-            // A null leaves the field unset. If a reader then sees an empty list or a zero, a `Loss` notes the change,
-            // so that the caller can warn or reject the value.
+            // A null leaves the field unset, which a reader sees as an empty list, or as a zero if the field does not
+            // track presence. `note` records that change in a thread-local set, so that the caller can warn or reject
+            // the value.
             Some(field) if field.is_repeated => Loss::NullToEmpty.note(),
             Some(field) => Loss::NullToZero.note_if(!field.has_presence),
             // The caller handles unknown fields, and an `@type` that names this message adds nothing.
@@ -137,13 +140,14 @@ fn takes_null(field: &Field) -> bool {
 
 /// Decodes the base64 of unknown fields. Fails unless it has valid fields, none of which the schema knows.
 fn unknown(kind: &MessageDescriptor, tree: &Tree) -> Encoded<Vec<u8>> {
+    // A message's `entries` are only the fields that its schema knows.
     let is_unknown = |bytes: &Vec<u8>| {
         Message::read(kind, &Entry::of_payload(bytes), 0).is_ok_and(|message| message.entries.is_empty())
     };
     bytes(tree).filter(is_unknown).ok_or_else(|| mismatch("the base64 of fields that the schema lacks", tree))
 }
 
-/// Appends a singular field, a list or a map, with its keys.
+/// Appends a singular field, a list or a map, with the tags that carry its number and wire type.
 fn field(field: &Field, tree: &Tree, depth: usize, out: &mut Vec<u8>) -> Encoded {
     let write = |tree, out: &mut Vec<u8>| match &field.kind {
         Kind::Message(kind) => encode(kind, tree, depth, out),
@@ -169,7 +173,7 @@ fn map_entry(kind: &MessageDescriptor, (key, value): (&String, &Tree), depth: us
     field(&Field::numbered(kind, 2)?, value, depth, out)
 }
 
-/// Appends a value that is not a message, without a key or a length. `None` if it does not fit the type.
+/// Appends a value that is not a message, without a tag or a length. `None` if it does not fit the type.
 fn scalar(kind: &Kind, tree: &Tree, out: &mut Vec<u8>) -> Option<()> {
     let scalar = match (kind, &tree.value) {
         (Kind::Bytes, _) => return bytes(tree).map(|bytes| out.extend(bytes)),

@@ -40,7 +40,9 @@ impl Linker {
 
     /// Adds a file after its imports. Returns its descriptor for clients.
     pub(super) fn add(&mut self, mut file: FileDescriptorProto) -> Result<DynamicMessage, SchemaError> {
+        // The positions in the text serve only for errors, and are in neither descriptor.
         let source = file.source_code_info.take();
+        // This is the year and the enum number of the file's edition, or `None` for proto2 and proto3.
         let edition = parse::edition_of(&file);
         let imports = file.dependency.len();
         // `prost-reflect` rejects editions, and proto3 fields with similar names. Such a file is linked as proto2, and
@@ -59,8 +61,10 @@ impl Linker {
         file.message_type.iter_mut().for_each(make_generated_names_unique);
         self.add_public_imports(&mut file.dependency);
         let mut file = self.link(file.transcode_to_dynamic(), source.as_ref())?;
+        // `walk` calls the function for the file, and for each message, field and other element in it.
         walk(&mut file, &mut finish);
 
+        // Only the copy for the codecs is lowered. The clients' descriptor gets its real syntax back.
         let mut for_codecs = file.clone();
         walk(&mut for_codecs, &mut drop_ambiguous_json_names);
         if let Some((syntax, features)) = lowering {
@@ -70,7 +74,8 @@ impl Linker {
         self.finished.decode_file_descriptor_proto(&for_codecs.encode_to_vec()[..]).map_err(invalid)?;
 
         if let Some((_, number)) = edition {
-            // The bundled descriptor.proto has another number for `utf8_validation = NONE` than clients expect.
+            // The descriptor.proto with which the file was linked predates the release of editions, and has another
+            // number for `utf8_validation = NONE` than clients expect.
             let [bundled, released] = element::UTF8_NONE;
             element::renumber_utf8_validation(&mut file, bundled, released);
             file.set_field_by_name("edition", Value::EnumNumber(number));

@@ -1,5 +1,5 @@
-//! Lowers a linked file to the proto2 file with the same encoding. `prost-reflect` supports no editions, and rejects
-//! proto3 fields whose names differ only in case or underscores.
+//! Lowers a linked file, whose type names are resolved, to the proto2 file with the same encoding. `prost-reflect`
+//! supports no editions, and rejects proto3 fields whose names differ only in case or underscores.
 //!
 //! | Feature | In proto2 |
 //! |---|---|
@@ -38,13 +38,15 @@ pub fn has_presence(field: &FieldDescriptor) -> bool {
     field.supports_presence() && field.field_descriptor_proto().proto3_optional != Some(false)
 }
 
-/// Lowers an element that inherits `features`. `pool` has the file's types.
+/// Lowers the descriptor of a file, message, field or other element, and the descriptors nested in it. The element
+/// inherits `features` from its parent. `pool` has the file's types.
 pub(super) fn lower(
     element: &mut DynamicMessage,
     mut features: Features,
     pool: &DescriptorPool,
 ) -> Result<(), SchemaError> {
-    // No feature changes the encoding of a map.
+    // No feature changes the encoding of a map, so the message that is generated for its entries stays as it is.
+    // `is_true`, `get` and the other helpers read members of the descriptor by their path in descriptor.proto.
     if is_true(element, "options.map_entry") {
         return Ok(());
     }
@@ -57,12 +59,14 @@ pub(super) fn lower(
     }
 
     let [_, enum_type, ..] = features;
-    // Only an enum has values. proto2 would accept any first value, so the rule for open enums is checked here.
+    // Only an enum has values. An open enum, which keeps unknown numbers, must start with 0. proto2 would accept any
+    // first value, so that rule is checked here.
     let first_value = items(element, "value").next().and_then(|value| get(value, "number")?.as_i32());
     if enum_type == OPEN && first_value.is_some_and(|number| number != 0) {
         let name = text(element, "name");
         return Err(SchemaError::new(format!("the first value of the open enum '{name}' must be 0")));
     }
+    // The children are the messages in the element's repeated members, such as its fields and nested types.
     children(element).try_for_each(|child| lower(child, features, pool))
 }
 

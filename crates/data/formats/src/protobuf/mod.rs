@@ -32,14 +32,16 @@ use crate::schema::{ResolvedReference, SchemaError};
 #[derive(Debug)]
 pub struct ProtobufSchema {
     file: FileDescriptor,
-    /// The serialized descriptor for clients. Unlike `file`, it is never lowered to proto2.
+    /// The serialized descriptor for clients. Unlike `file`, it is never lowered, that is, rewritten to a proto2 file
+    /// with the same encoding.
     descriptor: Vec<u8>,
     /// The stored text, which has type names and options as they were written.
     text: String,
 }
 
 impl ProtobufSchema {
-    /// Compiles Protobuf text, or the base64 of a serialized `FileDescriptorProto`.
+    /// Compiles Protobuf text, or the base64 of a serialized `FileDescriptorProto`. `references` are the registered
+    /// schemas that it imports, directly or indirectly.
     pub(crate) fn parse(text: &str, references: &[&ResolvedReference]) -> Result<Self, SchemaError> {
         // The text of a schema has a space, a brace or a semicolon, so it is never valid base64.
         let parse = || match STANDARD.decode(text.trim()) {

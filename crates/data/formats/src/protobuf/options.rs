@@ -23,6 +23,7 @@ pub(super) fn option(option: &UninterpretedOption) -> (String, String) {
     } else if let Some(text) = &option.aggregate_value {
         message(&mut tokens(text).peekable(), 0)
     } else if let Some(number) = option.double_value {
+        // `{:?}` keeps the `.0` of a whole number, and the lower case turns `NaN` into Protobuf's `nan`.
         format!("{number:?}").to_lowercase()
     } else {
         let number = option.positive_int_value.map(i128::from).or(option.negative_int_value.map(i128::from));
@@ -38,7 +39,7 @@ pub(super) fn quote(bytes: &[u8]) -> String {
         for c in chunk.valid().chars() {
             match c {
                 '"' | '\\' | '\n' | '\r' | '\t' => out.extend(c.escape_default()),
-                // Other control characters, and below the bytes that are not UTF-8, become octal escapes.
+                // Other control characters become octal escapes, as do the bytes that are not UTF-8.
                 ..' ' => _ = write!(out, "\\{:03o}", u32::from(c)),
                 _ => out.push(c),
             }
@@ -59,7 +60,8 @@ pub(super) fn bracketed(open: char, items: &[String], close: char) -> String {
     format!("{open}\n{}{close}", indent(&items.join(",\n")))
 }
 
-/// Splits text format into strings, punctuation and words.
+/// Splits Protobuf's text format into strings, punctuation and words. A string keeps its quotes and escapes, and an
+/// unterminated one takes the rest of the text.
 fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
     const PUNCTUATION: &str = "{}<>[]:,;\"'";
     std::iter::from_fn(move || {

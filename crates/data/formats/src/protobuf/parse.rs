@@ -52,9 +52,11 @@ pub(super) fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, Schem
     Ok(file)
 }
 
-/// Splits text into strings, dotted words and punctuation. It also enforces the limits: the compiler recurses into
-/// brackets and into the parts of a dotted name.
+/// Splits text into strings, dotted words and punctuation, and returns their byte ranges. It also limits the nesting
+/// and the length of names. The compiler recurses into brackets and into the parts of a dotted name, so too many of
+/// either would overflow its stack.
 fn tokens(text: &str) -> Result<Vec<Range<usize>>, SchemaError> {
+    // All non-ASCII bytes belong to words, so that no token ends inside a character.
     let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | 0x80..);
     let mut tokens = Vec::new();
     let mut at = 0;
@@ -68,10 +70,13 @@ fn tokens(text: &str) -> Result<Vec<Range<usize>>, SchemaError> {
         let (length, is_token) = match rest.as_bytes() {
             [b'\t'..=b'\r' | b' ', ..] => (1, false),
             [b'/', b'/', ..] => (rest.find('\n').unwrap_or(rest.len()), false),
-            // A comment only within an option's value, which the parser decides.
+            // `#` starts a comment only within an option's value. So the rest of the line stays, as one token, and the
+            // parser accepts or rejects it.
             [b'#', ..] => (rest.find('\n').unwrap_or(rest.len()), true),
             // A comment that does not end stays a token, so that the parser reports it.
             [b'/', b'*', ..] => rest[2..].find("*/").map_or((rest.len(), true), |end| (end + 4, false)),
+            // A string ends at its closing quote, and a backslash skips the next byte. One that is not closed ends with
+            // its line or the text.
             bytes @ [quote @ (b'"' | b'\''), ..] => {
                 let mut end = 1;
                 while bytes.get(end).is_some_and(|next| next != quote && *next != b'\n') {
@@ -283,6 +288,7 @@ impl<'a> Rewriter<'a> {
                 (Type::String, text) => text.clone().and_then(|text| String::from_utf8(text).ok()),
                 // A descriptor holds the default of bytes with its escapes.
                 (Type::Bytes, bytes) => bytes.as_ref().map(|bytes| bytes.escape_ascii().to_string()),
+                // Any other default is the option's value as it is printed.
                 _ => Some(options::option(&default).1),
             };
             field.default_value = Some(value.ok_or_else(|| SchemaError::new(format!("invalid default of '{name}'")))?);

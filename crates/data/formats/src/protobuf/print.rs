@@ -104,7 +104,7 @@ impl Printer<'_> {
         });
 
         let mut siblings = siblings(&file.message_type, &[path::FILE_MESSAGE]);
-        // Extensions are printed before the types, because a group among them takes its message out of `siblings`.
+        // Extensions are rendered first, although they follow the types: a group takes its message out of `siblings`.
         let extends = self.extends(&file.extension, &mut siblings);
         let types = self.types(siblings, &file.enum_type, &[path::FILE_ENUM]);
         let services = file.service.iter().map(|service| self.service(service)).collect();
@@ -127,6 +127,7 @@ impl Printer<'_> {
         let mut siblings = siblings(&message.nested_type, &[path, &[path::NESTED_MESSAGE]].concat());
         let mut fields: Vec<_> = message.field.iter().collect();
         if self.is_sorted() {
+            // `shared_sort_by_key` gives the result of `sort_by_key` with less generated code.
             fields.shared_sort_by_key(|field| field.number());
         }
 
@@ -135,6 +136,7 @@ impl Printer<'_> {
         for field in fields {
             // The oneof that the compiler generates for an `optional` field is not printed.
             let oneof = field.oneof_index.filter(|_| !field.proto3_optional()).map(|index| index as usize);
+            // A field whose index names no declared oneof is printed as a plain one.
             match oneof.filter(|index| *index < message.oneof_decl.len()) {
                 // The flag is whether the field is in a oneof, where it has no label.
                 Some(index) => *oneof_bodies.entry(index).or_default() += &self.field(field, true, &mut siblings),
@@ -155,8 +157,10 @@ impl Printer<'_> {
             message.extension_range.iter().map(|range| (range.start(), range.end().saturating_sub(1))).collect();
         let ranges = self.statements("extensions", self.ranges(ranges, MAX_FIELD_NUMBER), path, path::EXTENSION_RANGE);
 
+        // Extensions are rendered before the types, because a group among them takes its message out of `siblings`.
         let extends = self.extends(&message.extension, &mut siblings);
         let types = self.types(siblings, &message.enum_type, &[path, &[path::NESTED_ENUM]].concat());
+        // The source positions are dropped. Only `reserved` needs them, to interleave two kinds of statements.
         let ranges = ranges.into_iter().map(|(_, statement)| statement).collect();
         block(
             &(self.visibility(options_of!(message)) + head),
@@ -203,6 +207,7 @@ impl Printer<'_> {
     fn field_options(&self, field: &FieldDescriptorProto) -> String {
         let mut options = self.options(options_of!(field));
         if let Some(default) = &field.default_value {
+            // The `map` keeps an unset type as `None`, for which the getter alone would return a default.
             let value = match field.r#type.map(|_| field.r#type()) {
                 Some(Type::String) => quote(default.as_bytes()),
                 // A descriptor holds the default of bytes with its escapes.

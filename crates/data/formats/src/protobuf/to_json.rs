@@ -21,6 +21,7 @@ pub(crate) fn to_json(
     keeps_unknown: bool,
     out: &mut Vec<u8>,
 ) -> Written {
+    // The depth counts the enclosing messages. `Message::read` limits it.
     let depth = 0;
     Printer { start: out.len(), max_bytes, keeps_unknown, out }.message(kind, &Entry::of_payload(payload), depth)
 }
@@ -34,14 +35,17 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
-    /// Prints a message as an object, or in the special form of one of Google's well-known types. `value` has each
-    /// occurrence of the field in the payload.
+    /// Prints a message of the type `kind` as an object. Some of Google's well-known types have a *special form* in the
+    /// JSON mapping instead, such as a string for a timestamp. The output must encode to the same message again.
+    ///
+    /// `value` has each occurrence of the message's field in the payload, and `Message::read` merges them. Its
+    /// `entries` are the known fields that are set. `depth` is that of the enclosing message.
     fn message(&mut self, kind: &MessageDescriptor, value: &[Entry<'_>], depth: usize) -> Written {
         let message = Message::read(kind, value, depth)?;
         let no_form = || DataError::new(format_args!("this {} has no JSON form", kind.full_name()));
         match well_known::form(kind) {
-            // A special form has no place for unknown fields. The other types fall back to an object, but for these two
-            // an object would be read back as the value itself.
+            // A special form has no place for unknown fields. The other types fall back to an object. For a wrapper or
+            // a `Value`, the encoder would take that object for the wrapped value, so they fail.
             Some(Form::Wrapper | Form::Value) if message.has_unknown() => return Err(no_form()),
             _ if message.has_unknown() => {}
             // A wrapper, a `Struct` or a `ListValue` is printed as its only field.
@@ -50,8 +54,8 @@ impl Printer<'_> {
                 // A `google.protobuf.Value` is printed as the member of its oneof that is set.
                 let field = Field::numbered(kind, message.entries.first().ok_or_else(no_form)?.number)?;
                 return match Scalar::read(&field.kind, message.get(field.number))? {
-                    // The string `"NaN"` would be read back as a string, and the enum `NullValue` has only the number
-                    // 0.
+                    // The string `"NaN"` would be read back as a string. The only integer member is the enum
+                    // `NullValue`, and its `null` would be read back as 0.
                     Scalar::Double(number) if !number.is_finite() => Err(no_form()),
                     Scalar::Integer(number) if number != 0 => Err(no_form()),
                     _ => self.field(&field, &message),
@@ -64,6 +68,7 @@ impl Printer<'_> {
                     return Ok(());
                 }
             }
+            // An `Any` without a type URL and a message has nothing to decode.
             Some(Form::Any) if message.entries.is_empty() => {
                 self.out.extend_from_slice(b"{}");
                 return Ok(());
@@ -78,6 +83,7 @@ impl Printer<'_> {
             }
             Some(Form::Empty) | None => {}
         }
+        // This is the ordinary object. `fields` closes it.
         self.out.push(b'{');
         self.fields(kind, &message)
     }
@@ -110,6 +116,8 @@ impl Printer<'_> {
         kind.extensions()
             .try_for_each(|extension| print(extension.json_name(), Field::of_extension(&extension), true))?;
 
+        // Unknown fields have two members, `@unknown` for those among the known fields and `@trailing` for those at the
+        // end, so that encoding can put them back.
         for (key, bytes) in UNKNOWN_KEYS.iter().zip(&message.unknown).filter(|(_, bytes)| !bytes.is_empty()) {
             if self.keeps_unknown {
                 self.key(key);
@@ -164,6 +172,7 @@ impl Printer<'_> {
             let key = match Scalar::read(&keys.kind, entry.get(1))? {
                 Scalar::Text(text) => text.to_owned(),
                 Scalar::Integer(number) => number.to_string(),
+                // The only other type that a map's key can have is `bool`.
                 flag => (flag == Scalar::Bool(true)).to_string(),
             };
             entries.insert(key, entry);

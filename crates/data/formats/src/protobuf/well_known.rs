@@ -9,7 +9,8 @@ use super::binary::{Field, Message, Scalar, write_scalars};
 
 /// Names the message in an `Any`, or that of a whole record.
 pub(crate) const TYPE_KEY: &str = "@type";
-/// Hold the base64 of [`Message::unknown`].
+/// The members with the base64 of [`Message::unknown`]: the unknown fields that are encoded among the known ones, and
+/// those that are encoded at the end.
 pub(super) const UNKNOWN_KEYS: [&str; 2] = ["@unknown", "@trailing"];
 pub(super) const NULL_VALUE: &str = "google.protobuf.NullValue";
 /// One second in nanoseconds.
@@ -52,12 +53,14 @@ pub(super) fn packed_type(any: &MessageDescriptor, url: &str) -> Option<MessageD
     any.parent_pool().get_message_by_name(url.rsplit_once('/')?.1)
 }
 
-/// The string of a message with [`Form::Text`]. It needs no escapes.
-/// `None` if the value is invalid, or would not be read back from the string.
+/// The JSON string of a `Timestamp`, a `Duration` or a `FieldMask`, without quotes. It needs no escapes. `None` if the
+/// value is invalid, or if `encode_text` would not restore it from the string, as for a path that is empty or has a
+/// capital letter. The message is then written as an ordinary object.
 pub(super) fn text(kind: &MessageDescriptor, message: &Message<'_>) -> Option<Vec<u8>> {
     let mut text = Vec::new();
     if kind.name() == "FieldMask" {
-        // The paths in field 1 are joined by commas, and converted from snake case to camel case.
+        // The paths in field 1 are joined by commas, and converted from snake case to camel case. `Scalar::read` takes
+        // a slice of a field's entries, so each path is passed as a slice of one.
         for path in message.get(1).chunks(1) {
             let Scalar::Bytes(path @ [_, ..]) = Scalar::read(&Kind::Bytes, path).ok()? else { return None };
             if !text.is_empty() {
@@ -80,7 +83,8 @@ pub(super) fn text(kind: &MessageDescriptor, message: &Message<'_>) -> Option<Ve
     let nanos = message.integer(2).ok().filter(|nanos| (1 - SECOND..SECOND).contains(nanos))?;
     match kind.name() {
         "Timestamp" if nanos >= 0 => {
-            // As a local timestamp it gets no `Z`, so that the fraction can be appended first.
+            // This writes RFC 3339, and fails for a time beyond the calendar. A local timestamp gets no `Z`, so the
+            // fraction can be appended first.
             time::write(Temporal::LocalTimestamp(TimeUnit::Millis), seconds.checked_mul(1000)?, &mut text)?
         }
         // The two parts must not have opposite signs.
@@ -89,6 +93,7 @@ pub(super) fn text(kind: &MessageDescriptor, message: &Message<'_>) -> Option<Ve
         }
         _ => return None,
     }
+    // This appends a point and 3, 6 or 9 digits, or nothing for a whole second.
     time::write_fraction(nanos.abs(), &mut text);
     text.push(if kind.name() == "Duration" { b's' } else { b'Z' });
     Some(text)
@@ -122,6 +127,7 @@ pub(super) fn encode_text(kind: &MessageDescriptor, text: &str, out: &mut Vec<u8
 
 /// A JSON number times ten to the power of `scale`, if that is an integer.
 pub(super) fn scaled(number: &str, scale: i64) -> Option<i128> {
+    // The number is `digits` times ten to the power of `exponent`.
     let (sign, digits, exponent) = data::decimal::parts(number).filter(|_| crate::tree::is_number(number))?;
     let (unscaled, exponent): (i128, _) = (format!("{sign}{digits}").parse().ok()?, exponent + scale);
     let factor = 10_i128.checked_pow(exponent.unsigned_abs().try_into().ok()?)?;

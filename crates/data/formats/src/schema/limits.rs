@@ -41,6 +41,7 @@ pub const MAX_DECIMAL_DIGITS: usize = 1000;
 pub const MAX_DECODED_BYTES: usize = 256 << 20;
 
 /// Rejects an empty schema, and one whose text or references exceed the limits on size and number.
+/// `references` has all schemas that `text` refers to, directly or indirectly.
 pub(crate) fn check_sizes(text: &str, references: &[ResolvedReference]) -> Result<(), SchemaError> {
     let exceeded = |what: &str, actual: usize, limit: usize| {
         if actual <= limit {

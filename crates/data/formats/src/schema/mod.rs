@@ -102,12 +102,14 @@ impl Schema {
         Self::parse_from(Origin::Stored, schema_type, text, references)
     }
 
+    /// `origin` matters only for Avro, where a stored schema may have defaults of the wrong type.
     fn parse_from(
         origin: Origin,
         schema_type: SchemaType,
         text: &str,
         references: &[ResolvedReference],
     ) -> Result<Self, SchemaError> {
+        // This rejects an empty text, and a text or references beyond the limits on size and number.
         limits::check_sizes(text, references)?;
         let mut names = std::collections::HashSet::new();
         // Of several references with one name, only the first is kept.

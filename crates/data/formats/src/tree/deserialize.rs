@@ -21,6 +21,7 @@ impl<'de> Deserializer<'de> for &Tree {
         match &self.value {
             Value::Null => visitor.visit_unit(),
             Value::Bool(flag) => visitor.visit_bool(*flag),
+            // A number is stored as its text. It becomes the first of `u64`, `i64` and `f64` that can parse it.
             Value::Number(digits) => match (digits.parse(), digits.parse()) {
                 (Ok(unsigned), _) => visitor.visit_u64(unsigned),
                 (_, Ok(signed)) => visitor.visit_i64(signed),

@@ -47,7 +47,8 @@ impl Tree {
         self.float(|bits| Some(f64::from_bits(bits)))
     }
 
-    /// Parses a number, or a string with a number or a float's name. `of_bits` builds the NaN of `NaN:<hex>`.
+    /// Parses a number, or a string with a number or a float's name. `of_bits` builds the NaN of `NaN:<hex>`. `None`
+    /// for any other value, a number that overflows, an integer that would be rounded, and bits that are no NaN.
     fn float<F: std::str::FromStr + Copy + Into<f64> + std::fmt::LowerExp>(
         &self,
         of_bits: fn(u64) -> Option<F>,
@@ -56,11 +57,12 @@ impl Tree {
         if let Some(bits) = text.strip_prefix("NaN:") {
             return of_bits(u64::from_str_radix(bits, 16).ok()?).filter(|float| (*float).into().is_nan());
         }
-        // A number with a fraction or an exponent may be rounded, which `json::float` notes as a loss.
+        // A number with a fraction or an exponent may be rounded. `json::float` notes that as a `Loss` in a
+        // thread-local set, so that the caller can warn of it or reject it.
         if text.contains(['.', 'e', 'E']) {
             return json::float(text);
         }
-        // An integer must be exact, so any loss rejects it.
+        // An integer must be exact, so any loss rejects it. `Losses::of` takes the notes, and the caller sees none.
         let (float, losses) = Losses::of(|| json::float(text));
         float.filter(|_| losses.is_empty())
     }

@@ -47,7 +47,8 @@ impl Tree {
         Self { at: 0, value, origin: None }
     }
 
-    /// A value without a schema. Unlike its JSON text, the tree keeps bytes and the unit of times.
+    /// Converts a value of Connect's data model, without using a schema. Unlike its JSON text, the tree keeps bytes and
+    /// the unit of times.
     pub fn of(value: &data::Value) -> data::Result<Self> {
         use data::Value as Typed;
         Ok(match value {
@@ -63,7 +64,8 @@ impl Tree {
                 Self::of(&Typed::Map(names.zip(row.values.iter().cloned()).collect()))?
             }
             _ => {
-                // Any other value is converted through its JSON text, without a schema.
+                // Any other value, including a map with keys that are not strings, is converted through its JSON text.
+                // That has a decimal as a number, and a date or a time as its days or milliseconds.
                 let mut text = Vec::new();
                 let origin = matches!(value, Typed::Time(_) | Typed::Timestamp(_)).then_some("ms");
                 data::json::write_payload(&mut text, None, value, Default::default())?;

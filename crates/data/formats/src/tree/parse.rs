@@ -20,7 +20,8 @@ pub(crate) fn parse_with_comments(text: &str) -> Result<Tree, SchemaError> {
     document(text, Syntax::Commented)
 }
 
-/// Parses the JSON of a record, which may not have a key twice. A union or a list can add a level to each value.
+/// Parses the JSON of a record, which may not have a key twice. The limit on nesting is about twice that of data,
+/// because a union or a list can add a level to each value.
 pub(crate) fn parse_data(text: &str) -> Result<Tree, DataError> {
     let mut scanner = Scanner::new(text, Syntax::Strict, 2 * MAX_DATA_DEPTH + 1);
     let is_data = true;
@@ -30,6 +31,7 @@ pub(crate) fn parse_data(text: &str) -> Result<Tree, DataError> {
 /// Whether all of `text` is one JSON number within the limit on length.
 pub(crate) fn is_number(text: &str) -> bool {
     text.len() <= MAX_NUMBER_BYTES
+        // The limit on nesting is 0, because a number has none.
         && Scanner::new(text, Syntax::Strict, 0).number().is_ok_and(|(digits, ..)| digits == text)
 }
 
@@ -42,12 +44,14 @@ fn document(text: &str, syntax: Syntax) -> Result<Tree, SchemaError> {
 
 /// Parses the next value. With `is_data`, it is part of a record and not of a schema, and a duplicate key is an error.
 fn value(scanner: &mut Scanner<'_>, is_data: bool) -> data::Result<Tree> {
+    // `peek` skips whitespace, so `at` is the byte offset at which the value starts.
     let first = scanner.peek();
     let at = scanner.position();
     let value = match first {
         Some(b'[') => {
             let mut items = Vec::new();
-            // `open` and `more` return whether an item follows.
+            // `open` consumes the opening bracket, and `more` a comma or the closing bracket. Both return whether an
+            // item follows. `open` enforces the limit on nesting, which bounds this recursion.
             let mut more = scanner.open(b']')?;
             while more {
                 items.push(value(scanner, is_data)?);
@@ -67,6 +71,7 @@ fn value(scanner: &mut Scanner<'_>, is_data: bool) -> data::Result<Tree> {
             Value::Object(members)
         }
         Some(b'"') => Value::String(scanner.string()?.into_owned()),
+        // `skip` consumes one value and returns its text. Only a literal or a number is left here.
         _ => match scanner.skip()? {
             "null" => Value::Null,
             word @ ("true" | "false") => Value::Bool(word == "true"),
@@ -74,5 +79,6 @@ fn value(scanner: &mut Scanner<'_>, is_data: bool) -> data::Result<Tree> {
             _ => return Err(scanner.expected(&format!("a number within the limit of {MAX_NUMBER_BYTES} characters"))),
         },
     };
+    // `origin` is only for a tree that was built from a Rust value, whose type it names.
     Ok(Tree { at, value, origin: None })
 }

@@ -1,4 +1,5 @@
-//! Prints JSON without spaces, as Java's Jackson does. Schema ids depend on these bytes.
+//! Prints JSON without spaces, as Java's Jackson does. The registry identifies a schema by its printed text, so these
+//! bytes decide whether two schemas get the same id.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -25,6 +26,7 @@ impl Tree {
             Value::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
             Value::Number(digits) => out.push_str(&number(digits, numbers).unwrap_or_else(|| digits.clone())),
             Value::String(text) => quote(text, out),
+            // Parsed JSON never has bytes. They occur only in a tree that serde has built from a Rust value.
             Value::Bytes(bytes) => quote(&STANDARD.encode(bytes), out),
             Value::Array(items) => {
                 out.push('[');
@@ -66,7 +68,8 @@ fn number(digits: &str, numbers: Numbers) -> Option<String> {
     match numbers {
         Numbers::AsWritten => None,
         Numbers::Comparable => {
-            // The digits without trailing zeros and their exponent are the same for `1`, `1.0` and `10e-1`.
+            // `decimal_parts` gives the digits without leading zeros, and their power of ten. Without the trailing
+            // zeros too, these are the same for `1`, `1.0` and `10e-1`.
             let (sign, unscaled, exponent) = decimal_parts(digits)?;
             let significant = unscaled.trim_end_matches('0');
             let exponent = exponent + (unscaled.len() - significant.len()) as i64;

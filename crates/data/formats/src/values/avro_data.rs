@@ -45,7 +45,7 @@ impl<'a> AvroWriter<'a> {
     /// value is noted as a `Loss`, which the caller can collect to warn or to reject the record.
     fn write(&self, id: NodeId, schema: Option<&Schema>, value: &Value, out: &mut Vec<u8>) -> Result<()> {
         let node = self.avro.node(id);
-        // A null becomes the schema's default, unless the options prevent that.
+        // A null becomes the schema's default, unless the schema is optional and `ignore.default.for.nullables` is set.
         let value = schema.map_or(value, |schema| or_default(schema, value, self.options));
         // The Connect schemas of a map's keys, and of its values or an array's items.
         let (keys, values) = match schema.map(|schema| &schema.kind) {
@@ -65,12 +65,14 @@ impl<'a> AvroWriter<'a> {
             (Kind::Bytes, Value::Bytes(bytes)) => write_bytes(out, bytes),
             (Kind::Fixed(fixed), Value::Bytes(bytes)) if bytes.len() == fixed.size => out.extend_from_slice(bytes),
             (Kind::Bytes | Kind::Fixed(_), Value::Decimal(decimal)) => match schema.and_then(Schema::logical) {
-                // The Avro type is not a decimal, so the bytes carry no scale. A reader can restore it only from
-                // Connect's metadata in a schema that was derived from this one.
+                // The Avro type is not a decimal, so the bytes carry no scale. A reader can restore it only if the Avro
+                // schema was generated from this one (`is_derived`) with `connect.meta.data` (`has_metadata`).
                 Some(Logical::Decimal(scale)) if node.logical.is_none() => {
                     Loss::DecimalScale.note_if(scale != 0 && !(self.options.is_derived && self.options.has_metadata));
                     node.encode_decimal(&decimal.with_scale(scale)?, out)?
                 }
+                // An Avro decimal gives the number its own scale, and fails if that would round it or exceed the
+                // precision.
                 _ => node.encode_decimal(decimal, out)?,
             },
             (Kind::Enum(choice), Value::String(symbol)) => {
@@ -172,11 +174,14 @@ impl<'a> AvroWriter<'a> {
         {
             schema = None;
             value = &Value::Null;
+            // `member` is the one field that is set, with its position.
             if let Some((position, member)) = row.member()?
                 && let Some(field) = row.schema.fields().get(position)
             {
                 schema = Some(&field.schema);
                 value = member;
+                // A derived Avro schema was made from the Connect schema, so its branches are in the order of the
+                // fields.
                 match if self.options.is_derived { non_null().nth(position) } else { called(&field.name) } {
                     Some(index) => return write(index, schema, value),
                     // No branch has the field's name, so the search below picks one by type.
@@ -238,7 +243,8 @@ fn in_unit(node: &avro::Node, schema: Option<&Schema>, value: &Value, number: i6
     source.convert(number, target).ok_or_else(|| Error::data("the time does not fit the schema's unit"))
 }
 
-/// Confluent's serializers omit the length if the whole schema is `bytes`.
+/// Confluent's serializers omit the length if the whole schema is `bytes`. `avro.bytes.length.prefix`
+/// (`prefixes_bytes`) keeps it.
 fn omits_length(avro: &AvroSchema, options: Options) -> bool {
     !options.prefixes_bytes && matches!(avro.node(avro.root()).kind, Kind::Bytes)
 }

@@ -26,6 +26,7 @@ pub(super) const AVRO_PREFIX: &str = "avro";
 /// The parameter of a long with a logical type that Connect lacks, such as `timestamp-micros`.
 pub(super) const LOGICAL_TYPE: &str = "logicalType";
 pub(super) const FIXED_SIZE: &str = "connect.fixed.size";
+/// The precision of a decimal whose schema has no parameter for it.
 pub(super) const DEFAULT_PRECISION: u32 = 64;
 
 /// The members of a JSON object, each with its JSON text.
@@ -182,6 +183,7 @@ impl Mapper {
         }
 
         self.unnamed += usize::from(name.is_none());
+        // The number 1 is not appended, so the default names are `ConnectDefault`, `ConnectDefault2` and so on.
         let (base, first) = name.map_or((DEFAULT_NAME.to_owned(), self.unnamed), |name| (name, 1));
         let mut names = (first..).map(|number| if number == 1 { base.clone() } else { format!("{base}{number}") });
         let name = names.find(|name| self.defined.iter().all(|(taken, _)| taken != name)).unwrap_or_default();
@@ -198,7 +200,8 @@ impl Mapper {
         if self.options.scrubs_names { scrub(name) } else { name.to_owned() }
     }
 
-    /// The attributes for Connect's metadata and for logical types.
+    /// The attributes for logical types and, with `connect.meta.data` (`has_metadata`), the `connect.*` attributes,
+    /// which keep the parts of a Connect schema that Avro cannot express.
     fn properties<'a>(&self, schema: &'a Schema) -> Result<Members<'a>> {
         let mut members = Members::new();
         if let Some(Logical::Decimal(scale)) = schema.logical() {
@@ -208,7 +211,7 @@ impl Mapper {
         }
         if self.options.has_metadata {
             let parameters = parameters(schema);
-            // The default of a field is written with the field, and not with its type.
+            // With the marker `FIELD_DEFAULT`, the default came from an Avro field, so only `fields` writes it.
             let default = schema.default.as_ref().filter(|_| schema.parameter(FIELD_DEFAULT).is_none());
             let default = default.map(|default| self.default(schema, default)).transpose()?;
             // Avro has only `int` for these, so `connect.type` keeps the width.
@@ -230,7 +233,7 @@ impl Mapper {
             Logical::Time => "time-millis",
             Logical::Timestamp => "timestamp-millis",
         });
-        // A logical type that Connect lacks comes from the parameter that has kept it.
+        // A schema that was read from Avro keeps a logical type that Connect lacks in a parameter, which restores it.
         let kept = schema.parameter(LOGICAL_TYPE).filter(|_| matches!(schema.kind, Type::Int64));
         members.extend(logical.or(kept).map(|name| (LOGICAL_TYPE, quoted(name))));
         members.extend(parameters(schema).into_iter().filter(|(key, _)| key.starts_with(AVRO_PREFIX)));
@@ -290,7 +293,8 @@ fn attribute(name: &'static str, schema: &Schema, parameter: &str) -> Option<(&'
     Some((name, quoted(schema.parameter(parameter)?)))
 }
 
-/// The default of a field. An optional struct has null as its first branch, and so as its default.
+/// The default of a field. `None` for a union, and for an optional struct, which has null as its first branch and so as
+/// its default.
 fn field_default(schema: &Schema) -> Option<&Value> {
     let has_none = schema.name.as_deref() == Some(UNION) || (schema.optional && matches!(schema.kind, Type::Struct(_)));
     schema.default.as_ref().filter(|default| !has_none && !default.is_null())

@@ -36,8 +36,11 @@ impl Mapper<'_> {
         Some(schema)
     }
 
-    /// Maps a type that is not a union, without the metadata that a converter may have added.
+    /// Maps a type that is not a union, without the `connect.*` attributes that `with_metadata` applies. What Connect's
+    /// types cannot express, such as the size of a `fixed`, is kept in the schema's parameters, which are pairs of
+    /// strings. A converter is the code that has written this Avro schema from a Connect schema, if any has.
     fn plain(&mut self, node: &Node) -> Option<Schema> {
+        // Connect has only these four logical types. Any other is mapped as its underlying type.
         let logical = match node.logical {
             Some(avro::Logical::Decimal { scale, .. }) => Some(Logical::Decimal(scale.try_into().ok()?)),
             Some(avro::Logical::Date) => Some(Logical::Date),
@@ -63,6 +66,7 @@ impl Mapper<'_> {
             // Connect has no null type, so an optional string stands in. `of` has handled unions.
             Kind::Null | Kind::Union(_) => Schema::of(Type::String).with_optional(true),
             Kind::Boolean => Schema::of(Type::Boolean),
+            // Avro has no smaller integers, so a converter notes them in an attribute.
             Kind::Int => Schema::of(match property(node, "connect.type").as_str() {
                 Some("int8") => Type::Int8,
                 Some("int16") => Type::Int16,
@@ -79,6 +83,7 @@ impl Mapper<'_> {
             Kind::Bytes => Schema::of(Type::Bytes),
             Kind::String => Schema::of(Type::String),
             Kind::Fixed(fixed) => Schema::of(Type::Bytes).with_parameter(FIXED_SIZE, fixed.size.to_string()),
+            // An enum is a string, with one parameter for its name and one for each symbol.
             Kind::Enum(choice) => choice
                 .symbols
                 .iter()
@@ -86,6 +91,7 @@ impl Mapper<'_> {
                     schema.with_parameter(format!("{ENUM}.{symbol}"), symbol.as_str())
                 }),
             Kind::Map(value) => Schema::of(Type::Map(Schema::of(Type::String), self.of(*value)?)),
+            // An Avro map has only string keys, so a converter writes any other map as an array of entries.
             Kind::Array(item) => Schema::of(match map_entry(self.avro.node(*item)) {
                 Some((key, value)) => Type::Map(self.of(key)?, self.of(value)?),
                 None => Type::Array(self.of(*item)?),
@@ -183,7 +189,8 @@ fn docs(node: &Node) -> Vec<(Text, Text)> {
     all.into_iter().filter_map(|(key, value)| Some((key.into(), value.as_deref()?.into()))).collect()
 }
 
-/// Applies the attributes that a Connect converter has written, and keeps Avro's own as parameters.
+/// Applies the attributes that a Connect converter has written, and keeps Avro's own, such as `avro.java.string`, as
+/// parameters. Docs and `connect.parameters` are read only with `has_metadata`, which is `connect.meta.data`.
 fn with_metadata(schema: Schema, node: &Node, options: Options) -> Schema {
     // `json::parse` keeps the order of the parameters.
     let parameters = node.properties().find(|(key, _)| *key == "connect.parameters" && options.has_metadata);

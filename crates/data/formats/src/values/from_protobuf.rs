@@ -89,6 +89,7 @@ impl Mapper {
             None => self.item(field)?,
         };
         self.budget.leave();
+        // `has_presence` is true if an unset field differs from one with the default value.
         let schema = schema
             .with_optional(!has_nullables || crate::protobuf::has_presence(field) || field.is_list() || field.is_map());
         Some(Field::new(field.name(), schema.with_parameter(TAG, field.number().to_string())))
@@ -107,10 +108,13 @@ impl Mapper {
         }))
     }
 
-    /// Maps the type of a field, without the name and the parameters that `item` adds.
+    /// Maps the type of a field, without the name and the parameters that `item` adds. `None` if it is a message that
+    /// is recursive or too large.
     fn plain(&mut self, field: &FieldDescriptor) -> Option<Schema> {
         // Connect has fewer integer types, so the parameter `TYPE` keeps Protobuf's for mapping back.
         let typed = |kind, name: &str| Schema::of(kind).with_parameter(TYPE, name);
+        // Protobuf has no 8- or 16-bit integers, so a converter writes them as `int32`, and notes their type in an
+        // option of the field.
         let int32 = || match meta(field, "connect.type").as_deref() {
             Some("int8") => Schema::of(Type::Int8),
             Some("int16") => Schema::of(Type::Int16),
@@ -132,6 +136,7 @@ impl Mapper {
             Kind::Bool => Schema::of(Type::Boolean),
             Kind::String => Schema::of(Type::String),
             Kind::Bytes => Schema::of(Type::Bytes),
+            // An enum becomes a string. The parameters keep its name, and the number of each symbol.
             Kind::Enum(choice) => choice.values().fold(
                 Schema::of(Type::String).named(self.name(choice.full_name())).with_parameter(ENUM, choice.name()),
                 |schema, symbol| {
@@ -149,7 +154,8 @@ impl Mapper {
                 ("google.type.Date", _) => Schema::of_logical(Logical::Date),
                 ("google.type.TimeOfDay", _) => Schema::of_logical(Logical::Time),
                 ("google.protobuf.Timestamp", _) => Schema::of_logical(Logical::Timestamp),
-                // With `wrapper.for.nullables`, a wrapper is its value. The narrow integer type is on the outer field.
+                // With `wrapper.for.nullables`, a wrapper such as `StringValue` maps to the type of its value.
+                // `Int32Value` is apart because `connect.type` is on this field, and not on the wrapper's.
                 ("google.protobuf.Int32Value", _) if self.options.uses_wrappers => int32(),
                 (_, Some(value)) if self.options.uses_wrappers => self.item(&value)?,
                 _ => self.message(&message)?,

@@ -48,6 +48,7 @@ fn indexed(mut schema: Json, index: usize) -> Json {
 /// The JSON Schema for `schema` without the branch for null.
 fn required(schema: &Schema, options: Options) -> Result<Json> {
     let of = |schema| from_connect(schema, options);
+    // With `decimal.format=NUMERIC`, a decimal is a JSON number instead of base64 bytes.
     let is_numeric = options.numeric_decimals && matches!(schema.logical(), Some(Logical::Decimal(_)));
     let mut text = match &schema.kind {
         Type::String if schema.parameter(ENUM).is_some() => {
@@ -72,6 +73,7 @@ fn required(schema: &Schema, options: Options) -> Result<Json> {
                 .enumerate()
                 .map(|(at, field)| Ok((field.name.to_string(), indexed(of(&field.schema)?, at))));
             let mut object = json!({ "type": "object", "properties": properties.collect::<Result<Map<_, _>>>()? });
+            // `is_open` is the converter's `object.additional.properties`.
             if !options.is_open {
                 object["additionalProperties"] = false.into();
             }
@@ -80,12 +82,14 @@ fn required(schema: &Schema, options: Options) -> Result<Json> {
         integer => json!({ "type": "integer", TYPE: integer.name() }),
     };
 
-    // Without a default, the text stays empty and parses as null, which the loop below leaves out.
+    // The default is encoded like a record's value. Without one, `default` stays empty and fails to parse, which gives
+    // a null that the loop below leaves out.
     let mut default = Vec::new();
     schema
         .default
         .iter()
         .try_for_each(|value| json::write_instance(&mut default, schema, value, payload_options(options)))?;
+    // The parameters in `NAMESPACE` include those of an enum, which the keyword `enum` expresses.
     let parameters = schema.parameters.iter().filter(|(key, _)| !key.starts_with(NAMESPACE));
     let parameters: Map<_, _> = parameters.map(|(key, value)| (key.to_string(), json!(**value))).collect();
     let annotations = [
@@ -222,13 +226,14 @@ fn annotated(schema: Schema, node: &Json) -> Schema {
         let parameters = node["connect.parameters"].as_object().into_iter().flatten();
         parts.parameters =
             parameters.filter_map(|(key, value)| Some((key.as_str().into(), value.as_str()?.into()))).collect();
+        // An enum is a string with the parameter `ENUM`, followed by one parameter for each symbol.
         if let (Type::String, Some(symbols)) = (&parts.kind, symbols(node)) {
             let symbols = symbols.into_iter().map(|symbol| (format!("{ENUM}.{symbol}").into(), symbol.into()));
             parts.parameters.splice(..0, [(ENUM.into(), "".into())].into_iter().chain(symbols));
         }
     });
-    // The defaults of nested values could expand exponentially.
-    // So objects, and arrays with a first item, are ignored.
+    // The defaults of nested values could expand exponentially. So objects, and arrays whose first item is not null,
+    // are ignored. So is a default that does not fit the schema.
     let default = node.get("default").filter(|value| !value.is_null() && !value.is_object() && value[0].is_null());
     match default
         .and_then(|default| json::parse_payload(&default.to_string().into(), Some(&schema), Default::default()).ok())

@@ -65,7 +65,7 @@ pub fn derive(format: SchemaType, schema: Option<&Schema>, options: Options) -> 
     }
 }
 
-/// The schema of a codec's values. `None` if the model cannot express it.
+/// The schema of a codec's values. `None` if Connect's data model cannot express it.
 pub fn schema_of(codec: &Codec, options: Options) -> Option<Schema> {
     match (codec.schema(), codec.message()) {
         (Registered::Avro(avro), _) => from_avro::schema(&avro, options),
@@ -88,7 +88,7 @@ pub fn write(codec: &Codec, schema: Option<&Schema>, value: &Value, options: Opt
             json::write_instance(out, schema, value, payload_options(options))?;
             if options.validates { registered.validate(&out[start..]).map_err(Error::data) } else { Ok(()) }
         }
-        // The registered schema decides what data without a schema means.
+        // The registered schema decides what data without a schema means. A `Tree` is the value as parsed JSON.
         (Registered::Avro(_), ..) => codec.encode_tree(&Tree::of(value)?, out).map_err(Error::data),
         _ => {
             let mut text = Vec::new();
@@ -98,7 +98,8 @@ pub fn write(codec: &Codec, schema: Option<&Schema>, value: &Value, options: Opt
     }
 }
 
-/// Reads a payload. `schema` must be the result of [`schema_of`].
+/// Decodes a payload into a Connect value. `codec` has the registered schema, and for Protobuf the message. `schema`
+/// must be the result of [`schema_of`].
 pub fn read(codec: &Codec, schema: Option<&Schema>, payload: &Bytes, options: Options) -> Result<Value> {
     let registered = codec.schema();
     if let (Registered::Json(registered), true) = (&registered, options.validates) {
@@ -106,12 +107,14 @@ pub fn read(codec: &Codec, schema: Option<&Schema>, payload: &Bytes, options: Op
     }
     match (&registered, schema, codec.message()) {
         (Registered::Avro(avro), Some(schema), _) => avro_data::read(avro, schema, payload, options),
+        // The Avro record `Anything` wraps data that was written without a schema.
         (Registered::Avro(avro), None, _) if avro.node(avro.root()).label() == avro_schema::ANYTHING => {
             avro_data::read_anything(payload)
         }
         (_, Some(schema), Some(message)) => protobuf_data::read(message, schema, payload),
         (Registered::Json(_), Some(schema), _) => json::parse_instance(payload, schema, payload_options(options)),
-        // Without a Connect schema, the payload is read through JSON as untyped data.
+        // Without a Connect schema, the payload is read through JSON as untyped data. `decode_known` leaves out
+        // Protobuf's unknown fields.
         _ => {
             let mut text = Vec::new();
             codec.decode_known(payload, &mut text).map_err(Error::data)?;
@@ -140,7 +143,8 @@ impl Budget {
     }
 }
 
-/// The value to write: a null becomes the schema's default, unless `ignore.default.for.nullables` is set.
+/// The value to write: a null becomes the schema's default, unless the schema is optional and
+/// `ignore.default.for.nullables` is set.
 fn or_default<'a>(schema: &'a Schema, value: &'a Value, options: Options) -> &'a Value {
     match (value, &schema.default) {
         (Value::Null, Some(default)) if !(options.ignores_defaults && schema.optional) => {

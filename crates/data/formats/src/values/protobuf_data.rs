@@ -63,6 +63,7 @@ pub(super) fn write(
 /// Skips the fields that the message lacks. Only a schema from the registry can lack some.
 fn match_fields<'a>(kind: &MessageDescriptor, row: &'a Struct, options: Options, given: &mut Vec<Given<'a>>) {
     for (data::Field { name, schema }, value) in row.schema.fields().iter().zip(&row.values) {
+        // With `scrubs_names`, a name also matches after the characters that Protobuf forbids have been replaced.
         let scrubbed = || options.scrubs_names.then(|| kind.get_field_by_name(&scrub_name(name)))?;
         match (value, kind.get_field_by_name(name).or_else(scrubbed)) {
             // A oneof is a nested struct in Connect, but its members are fields of the message itself.
@@ -172,14 +173,21 @@ pub(super) fn read(kind: &MessageDescriptor, schema: &Schema, payload: &Bytes) -
 struct Input<'a>(&'a Bytes);
 
 impl Input<'_> {
-    /// Reads a message as a struct, as a logical type, or as the value of a wrapper, whichever `schema` is.
+    /// Reads a message of the Protobuf type `kind` as a struct, as a logical type, or as the value of a wrapper such as
+    /// `google.protobuf.Int32Value`, whichever `schema` is. The logical types are Connect's decimal, date, time and
+    /// timestamp, and `write` names their Protobuf types.
     fn message(&self, kind: &MessageDescriptor, value: &[Entry<'_>], schema: &Schema) -> Read {
+        // `value` has each occurrence in the payload of the field that holds this message. Protobuf merges them into
+        // one message. The nesting depth is given as 0 at every level, because the schema already limits it.
         let message = Message::read(kind, value, 0)?;
         // Connect's schema has no fields for unknown fields or extensions.
         Loss::DroppedField.note_if(
             message.has_unknown() || kind.extensions().any(|extension| !message.get(extension.number()).is_empty()),
         );
+        // Both closures take a field number, and read an unset field as 0. They return `i128`, so that the sums below
+        // cannot overflow.
         let number = |field| message.integer(field).map(i128::from);
+        // The field has nanoseconds, but Connect's times have only milliseconds.
         let millis = |field| {
             let nanos = message.integer(field)?;
             Loss::TruncatedTime.note_if(nanos % NANOS_PER_MS != 0);
@@ -189,7 +197,8 @@ impl Input<'_> {
         let value = match (schema.logical(), &schema.kind) {
             (_, Type::Struct(_)) => return self.structure(kind, &message, schema),
             (Some(Logical::Decimal(scale)), _) => {
-                // Field 1 is the unscaled value, which is empty if it is not set, and field 3 is the scale.
+                // Field 1 has the unscaled value as big-endian bytes, and field 3 has the scale. An unset field 1 is
+                // empty, and means zero. `slice_ref` shares the payload's buffer instead of copying the bytes.
                 let bytes = Some(self.0.slice_ref(message.bytes(1)?)).filter(|bytes| !bytes.is_empty());
                 let decimal = Decimal::from_bytes(bytes.unwrap_or(Bytes::from_static(&[0])), number(3)? as i32);
                 // The number keeps its own scale if the schema's would lose digits.
@@ -206,6 +215,7 @@ impl Input<'_> {
                 .map(Value::Time),
             // The fields are seconds and nanoseconds.
             (Some(Logical::Timestamp), _) => (number(1)? * 1000 + millis(2)?).try_into().ok().map(Value::Timestamp),
+            // A plain type comes from one of Google's wrappers, whose only field has the number 1.
             (None, _) => return self.item(&Field::numbered(kind, 1)?.kind, message.get(1), schema),
         };
         value.ok_or_else(|| DataError::new(format_args!("the {} is out of range", kind.full_name())))
@@ -250,7 +260,8 @@ impl Input<'_> {
         }
     }
 
-    /// The entries of a real map are sorted, because writers keep no order. Of several with one key, the last counts.
+    /// Reads a Protobuf map, or a list of entries as Confluent's converter writes it. A map's entries are sorted,
+    /// because writers keep no order, and of several with one key, the last counts. A list stays as it is.
     fn map(&self, field: &FieldDescriptor, value: &[Entry<'_>], keys: &Schema, values: &Schema) -> Read {
         let (key, item) = entry(field).ok_or_else(|| DataError::new("the field is not a map"))?;
         let read = |entry| {

@@ -47,19 +47,20 @@ impl<'a> Numbers<'a> {
         messages
     }
 
-    /// The field's last number, or else its tag, or else the lowest number that no version has used. A field that
-    /// returns with another type is a new field. `kind` is its type in the schema's text.
-    /// A tag is the number that the field had in the message that it was read from.
+    /// The field's last number, or else its tag, or else the lowest number that no version has used. A field that was
+    /// removed and returns with another type is a new field. `kind` is its type in the schema's text.
+    /// A tag is the number that the field had in the source, if the data was read from a Protobuf message.
     pub fn assign(&mut self, name: &str, kind: &str, is_repeated: bool, tag: Option<u32>) -> u32 {
         let is_same = |field: &FieldDescriptor| {
             let has_kind = match field.kind() {
-                // An imported type has its package in `kind`. A generated type can have a counter in its name, which is
-                // ignored.
+                // An imported type has its package in `kind`. Types without a name are numbered, as `ConnectDefault1`
+                // is, and that number can differ between versions, so it is ignored.
                 Kind::Message(named) if named.parent_file() != field.parent_file() => kind.ends_with(named.name()),
                 Kind::Message(named) => {
                     kind.trim_matches(char::is_numeric) == named.name().trim_matches(char::is_numeric)
                 }
                 Kind::Enum(named) => kind == named.name(),
+                // The `Debug` form of a scalar kind is its name in a schema's text, such as `int32`.
                 scalar => kind == format!("{scalar:?}"),
             };
             // A field of the newest version keeps its number whatever its type.
@@ -73,7 +74,7 @@ impl<'a> Numbers<'a> {
             .map(|field| field.number())
             .filter(|number| self.owner(*number).is_some_and(|owner| owner.name() == name));
 
-        // The end of the numbers from this one on that cannot be used.
+        // `None` if this number is free. Otherwise the following number, or the end of its reserved range.
         let taken = |number: u32| {
             let mut reserved = self.earlier.iter().flat_map(|message| message.reserved_ranges()).chain([RESERVED]);
             let is_used = self.owner(number).is_some() || self.assigned.contains(&number);
@@ -116,6 +117,7 @@ impl Encoder {
         let mut versions = Versions::default();
         // The message indexes `[0]` select the first message, which is the one for the records.
         let name = file.message(&[0]).map(|message| message.name().to_owned()).unwrap_or_default();
+        // This schema has no id yet, so all versions count.
         let own_id = None;
         versions.update(&self.client, &subject, &name, own_id).await?;
 

@@ -25,7 +25,7 @@ pub(super) const SOURCE_TYPE: &str = "__debezium.source.column.type";
 pub(super) const UNION: &str = "io.confluent.connect.protobuf.Union.";
 
 /// The text of the `.proto` file for a schema. Its fields keep the numbers that they have in `earlier`.
-/// `earlier` is the message in the subject's versions, from the newest.
+/// `earlier` is the message in the versions that the Schema Registry's subject already has, from the newest.
 pub(super) fn text(schema: &Schema, options: Options, earlier: &[MessageDescriptor]) -> Result<String> {
     let mut mapper = Mapper { options, imports: BTreeSet::new(), unnamed: 0 };
     let (package, message) = match &schema.kind {
@@ -143,10 +143,13 @@ impl Mapper {
             Type::Array(item) => ("repeated ", item),
             // A map is written as a repeated message with a key and a value.
             Type::Map(..) => ("repeated ", &field.schema),
+            // `uses_optional` is the converter's `optional.for.nullables`.
             _ if self.options.uses_optional && field.schema.optional && !is_member => ("optional ", &field.schema),
             _ => ("", &field.schema),
         };
         let kind = self.kind(schema, &name, is_member, scope)?;
+        // The field keeps its number from an earlier version with the same type. Otherwise it gets its tag, or a number
+        // that no version has used.
         let number = scope.numbers.assign(&name, &kind, label == "repeated ", tag(field));
 
         // The option `confluent.field_meta` keeps what the Protobuf type cannot express. A parameter without a value is
@@ -158,8 +161,8 @@ impl Mapper {
             (_, Type::Int8 | Type::Int16) => vec![("connect.type", Some(schema.kind.name()))],
             _ => Vec::new(),
         };
-        // A field that the subject has without these parameters does not get them: its readers' types and the schema
-        // ids in keys must not change.
+        // The parameters in `meaning` name a logical type. A field whose earlier version lacks one (`meta` looks it up)
+        // does not get it, because its readers' types and the schema ids in keys must not change.
         if !matches!(schema.kind, Type::Map(..)) {
             let debezium_name = schema.name.as_deref().filter(|name| name.starts_with("io.debezium."));
             let meaning = [
@@ -200,6 +203,7 @@ impl Mapper {
             (_, Type::Struct(_) | Type::Map(..)) => return self.define(schema, field, scope),
             // An enum needs a definition too.
             _ if schema.parameter(ENUM).is_some() => return self.define(schema, field, scope),
+            // `uses_wrappers` is the converter's `wrapper.for.nullables`.
             _ if self.options.uses_wrappers && schema.optional && !is_member => {
                 ("google/protobuf/wrappers", format!(".google.protobuf.{wrapper}Value"))
             }
@@ -210,8 +214,8 @@ impl Mapper {
         Ok(name)
     }
 
-    /// Adds a nested message or enum to `scope`, and returns its name. Fields with the same named type share one
-    /// definition. `field` is the name of the field that needs it.
+    /// Adds the definition of a struct, a map's entry or an enum to `scope`, and returns its name. Fields with the same
+    /// named type share one definition. `field` is the name of the field that needs it.
     fn define(&mut self, schema: &Schema, field: &str, scope: &mut Scope<'_>) -> Result<String> {
         let is_same = |other: &Schema| {
             schema.name.is_some()
@@ -223,17 +227,19 @@ impl Mapper {
             return Ok(name.clone());
         }
 
+        // A nested type has no package. A map's entry is named as `protoc` does it: `my_map` gives `MyMapEntry`.
         let mut name = self.full_name(schema).rsplit('.').next().unwrap_or_default().to_owned();
         if let Type::Map(..) = schema.kind {
             name = name.split('_').map(capitalized).chain(["Entry".to_owned()]).collect();
         }
-        // In Protobuf, a nested type cannot have the name of a field or of another type of its message.
+        // In Protobuf, a nested type cannot have the name of a field or of another type of its message. Of the fields,
+        // only `field` is compared.
         while name == field || scope.nested.iter().any(|(taken, ..)| *taken == name) {
             name += "Message";
         }
 
-        // The earlier versions of the type are found through the fields that use it, so that its own fields keep their
-        // numbers. A map's key or value, or an unnamed type, has only `field`.
+        // `earlier` is this type in the subject's earlier versions, so that its own fields keep their numbers. It is
+        // found as the type of the fields that use it. For an unnamed type, that is only `field`.
         let users = scope
             .members
             .iter()
@@ -253,11 +259,13 @@ impl Mapper {
                     &earlier,
                 )?
             }
+            // The only other schema that `kind` passes here is an enum.
             _ => {
                 // In proto3, the first value must be 0.
                 let mut values = Vec::from_iter(symbols(schema));
                 let zero = format!("{name}_UNSET");
-                // The sort is stable, and only moves a value with the number 0 to the front.
+                // This is `sort_by_key` with less compiled code. It is stable, and only moves the values with the
+                // number 0 to the front.
                 values.shared_sort_by_key(|(_, number)| *number != "0");
                 if values.first().is_none_or(|(_, number)| *number != "0") {
                     values.insert(0, (&zero, "0"));

@@ -106,7 +106,8 @@ impl BuiltIn {
     /// Publishes a version without a table, and deletes all other files. Returns whether the table existed.
     pub(super) async fn drop_table(&self, name: &str) -> Result<bool> {
         let files = self.files(name)?;
-        // On a file system that ignores case, this may be the directory of another table.
+        // On a file system that ignores case, this may be the directory of another table. An error is ignored here, so
+        // that a table with corrupt metadata can be dropped.
         if let Ok((_, Some(Metadata { location, .. }))) = current(&files).await
             && location.rsplit('/').next().is_some_and(|other| other != name && other.eq_ignore_ascii_case(name))
         {
@@ -175,15 +176,17 @@ async fn current(files: &Files) -> Result<(u64, Option<Metadata>)> {
 }
 
 /// Stores a version if it is absent, which is the atomic step of a commit, and then deletes the old versions.
-/// Fails with [`Error::Conflict`] only if the version is another writer's.
+/// Fails with `Error::Conflict` only if the version is another writer's, in which case the commit has had no effect.
+/// After `Error::Catalog`, it may have taken effect.
 async fn publish(files: &Files, version: u64, content: Vec<u8>) -> Result<()> {
     if content.len() as u64 > MAX_METADATA_BYTES {
         let cause = "the table's metadata would be too large to read; expire its snapshots, or enable maintenance";
         return Err(Error::invalid(cause));
     }
     let content = Bytes::from(content);
+    // `name` converts the file's URL to its key in the object store, and `create` fails if that key exists.
     match files.store.create(&files.name(&path(files, version))?, content.clone()).await {
-        // The store's client may have repeated a request that had succeeded.
+        // The store's client may have repeated a request that had succeeded, so equal content counts as success.
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
             if files.get(&path(files, version)).await? != content {
                 return Err(Error::Conflict(format!("version {version} exists")));
@@ -192,14 +195,15 @@ async fn publish(files: &Files, version: u64, content: Vec<u8>) -> Result<()> {
         result => result?,
     }
 
-    // A writer that was paused may have created a version that had been deleted. Its creation then proves nothing,
-    // because readers use only the highest version.
+    // A writer that was paused may have created a version again that newer commits had deleted. Readers use only the
+    // highest version, so that commit is lost. If the version is too old to be kept, this cannot be ruled out.
     let versions = versions(files).await?;
     if versions.last().is_none_or(|last| version + KEPT_VERSIONS <= *last) {
         return Err(Error::Catalog(format!("version {version} of the table is outdated, and may not have been used")));
     }
     if versions.last() == Some(&version) && content != DROPPED {
-        // Only readers without a catalog use it, and the next commit writes it again.
+        // The hint names the current version for query engines that read the files without a catalog. A failure is
+        // ignored, because the next commit writes it again.
         let hint = format!("{}/metadata/version-hint.text", files.location());
         let _ = files.put(&hint, version.to_string().into_bytes()).await;
     }

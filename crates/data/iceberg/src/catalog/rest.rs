@@ -236,7 +236,8 @@ impl Rest {
     }
 
     /// The bearer token to use, if any. With `credential`, it requests one if there is none yet, or if the current one
-    /// is `rejected`.
+    /// equals `rejected`, the token that the catalog has just rejected. If they differ, another call has renewed it
+    /// already.
     async fn token(&self, rejected: Option<&str>) -> Result<Option<String>> {
         // The lock is held during the request, so that concurrent calls share one new token.
         let mut token = self.token.lock().await;
@@ -259,7 +260,8 @@ impl Rest {
 
         let response = self.send(request.build().map_err(unreachable)?).await?;
         let granted: Value = serde_json::from_slice(&response.body).unwrap_or_default();
-        // The body is not quoted, because it may repeat the secret.
+        // Any response without `access_token` is a denial, whatever its status. The error does not quote the body,
+        // because that may repeat the secret.
         let denied =
             || Error::Catalog(format!("no token for `catalog.credential`: the server returned {}", response.status));
         *token = Some(granted["access_token"].as_str().ok_or_else(denied)?.to_owned());

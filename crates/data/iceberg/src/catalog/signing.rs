@@ -15,14 +15,17 @@ pub struct Signer {
 }
 
 impl Signer {
-    /// Without static keys in `store`, it uses the environment's variables and then the machine's role, as the store does.
+    /// `store` supplies the credentials. Without static keys in it, they come from the environment's variables and then
+    /// from the machine's IAM role, as for the store itself. `service` and `region` are those in the signature's scope,
+    /// such as `glue`. Without `region`, the store's applies.
     pub fn new(store: &StoreConfig, service: &str, region: Option<&str>) -> Result<Signer> {
         let mut builder = AmazonS3Builder::from_env();
         if let (Some(id), Some(secret)) = (&store.access_key_id, &store.secret_access_key) {
-            // Static keys need no request, and so no trust store.
+            // Static keys are not fetched over HTTPS, so the system's certificates need not be loaded.
             let options = ClientOptions::new().with_no_system_certificates(true);
             builder = AmazonS3Builder::new().with_client_options(options);
             builder = builder.with_access_key_id(id).with_secret_access_key(secret);
+            // This adds the session token if there is one.
             builder = store.session_token.iter().fold(builder, AmazonS3Builder::with_token);
         }
         let region = region.or(store.region.as_deref()).unwrap_or("us-east-1").to_owned();

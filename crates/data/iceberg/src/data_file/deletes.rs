@@ -18,7 +18,9 @@ fn schema() -> Schema {
     ])
 }
 
-/// Writes the deletes of a data file. The positions are in ascending order.
+/// Writes a position delete file, which marks rows of the data file `data` as deleted, and returns its description for
+/// a manifest. `positions` are the indexes of those rows in `data`, in ascending order. `files` is the table's
+/// location in the object store. The new file belongs to the same partition as `data`.
 pub async fn write_deleted_positions(files: &Files, data: &DataFile, positions: &[u32]) -> Result<DataFile> {
     let schema = schema();
     let mut writer = DataWriter::new(files, &schema, data.partition.clone())?;
@@ -30,13 +32,15 @@ pub async fn write_deleted_positions(files: &Files, data: &DataFile, positions: 
                 column.push_levels(0, 0);
             }
             batch.columns[0].push_bytes(data.path.as_bytes());
+            // A word is the `i64` in which a column stores an integer.
             batch.columns[1].push_word((*position).into());
         }
         batch.rows = group.len();
         writer.write(batch).await?;
     }
     let mut file = writer.finish().await?;
-    // Readers match the file by these bounds, which Parquet's statistics truncate. So they get the whole URL.
+    // A reader uses the lower and upper bounds of `file_path` to find the data file that the deletes apply to. The
+    // writer takes bounds from Parquet's statistics, which truncate long values, so they are replaced by the whole URL.
     for bounds in [&mut file.lower_bounds, &mut file.upper_bounds] {
         bounds.retain(|(id, _)| *id != DELETED_PATH_ID);
         bounds.push((DELETED_PATH_ID, data.path.clone().into_bytes()));
@@ -56,8 +60,8 @@ pub(crate) async fn read_deleted_positions(
     while let Some(batch) = reader.next().await? {
         let paths = &batch.columns[0];
         let numbers = batch.columns[1].words();
-        // Another engine's delete file can refer to several data files. `take` keeps the index in range if a file lacks
-        // paths.
+        // Another engine's delete file can refer to several data files. A column has one word, an `i64`, for each value
+        // that is not null, so `take` keeps the index in range if a file lacks paths.
         let own = numbers.iter().take(paths.words().len()).enumerate();
         let own = own.filter(|(row, _)| paths.bytes_at(*row) == data_path.as_bytes());
         positions.extend(own.filter_map(|(_, position)| u32::try_from(*position).ok()));

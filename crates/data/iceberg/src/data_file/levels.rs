@@ -1,4 +1,5 @@
-//! Translates a file's definition levels to those of the table's schema.
+//! Translates a Parquet file's definition levels to those of the table's schema. A value's definition level is the
+//! number of optional and repeated fields on its path that are present.
 //!
 //! The two differ if a field is required in only one of them. Another engine may have made it optional since the file
 //! was written, and DuckDB writes the required columns of delete files as optional.
@@ -47,11 +48,13 @@ pub(super) fn translate(in_file: &[Repetition], in_schema: &[Repetition]) -> Opt
         return None;
     }
 
-    // A level below the maximum names the first field on the path that is null or empty.
+    // A level below the maximum identifies the first field on the path that is null or empty. `levels` is indexed by
+    // the file's level, and `level` is the table's level for a value that ends at the current field.
     let mut levels = Vec::new();
     let mut level = 0;
     for (in_file, in_schema) in in_file.iter().zip(in_schema) {
         let may_be_absent = *in_schema != Repetition::REQUIRED;
+        // Only a field that may be absent in the file has a level there.
         if *in_file != Repetition::REQUIRED {
             levels.push(may_be_absent.then_some(level));
         }

@@ -113,8 +113,8 @@ pub(super) fn without_bounds_of_nans(mut chunk: ColumnCloseResult) -> Result<Col
     Ok(chunk)
 }
 
-/// Writes a column in the physical type of `writer`. For each value, `column.words` has an integer, the bits of a
-/// double, or the end of the value in `column.bytes`.
+/// Writes a column in the physical type of `writer`. `column.words` has one `i64` for each value that is not null: an
+/// integer, the bits of a double, or the position at which the value ends in `column.bytes`.
 fn write_column(writer: &mut ColumnWriter<'_>, mut column: Column) -> Result<()> {
     let has_bytes = !column.bytes.is_empty();
     let bytes = Bytes::from(take(&mut column.bytes));
@@ -124,7 +124,8 @@ fn write_column(writer: &mut ColumnWriter<'_>, mut column: Column) -> Result<()>
         bytes.slice(start..words[index] as usize)
     };
     let float = |index: usize| f64::from_bits(words[index].cast_unsigned());
-    // Of a decimal in an integer column, the last eight bytes are the number.
+    // An integer column has bytes only if it holds decimals. Each is an unscaled big-endian number of 16 bytes, and the
+    // last eight are enough for the precision of such a column.
     let integer = |index: usize| match has_bytes {
         true => bytes[..words[index] as usize].last_chunk().map_or(0, |last| i64::from_be_bytes(*last)),
         false => words[index],

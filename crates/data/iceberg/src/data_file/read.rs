@@ -57,16 +57,18 @@ pub struct DataReader<'a> {
 
 /// The row group that is being read.
 struct Group {
-    /// The lock is never taken. It lets a task hold a shared reference to the reader while it waits.
+    /// The lock is never taken. It makes the reader `Sync`, so that a task can hold a shared reference across an await.
     readers: Mutex<Vec<ColumnReader>>,
     rows_left: i64,
     step_rows: i64,
 }
 
 impl<'a> DataReader<'a> {
-    /// Reads the footer. The batches have this schema, which may be a projection.
+    /// Reads the footer of `file`, a manifest's entry for one of the table's `files`. The batches have this schema,
+    /// which may be a projection. Its fields that the file lacks are read as nulls.
     pub async fn open(files: &'a Files, file: &DataFile, schema: &'a Schema) -> Result<DataReader<'a>> {
         let invalid = |cause: &str| Error::Invalid(format!("cannot read {}: {cause}", file.path));
+        // This turns the file's URL into its name in the store, and fails if it is outside the table's location.
         let name = files.name(&file.path)?;
         let size = file.bytes.cast_unsigned();
         let mut tail = files.store.get_range(&name, size.saturating_sub(TAIL_BYTES)..size).await?;
@@ -111,6 +113,8 @@ impl<'a> DataReader<'a> {
         let index_of = |leaf: &Field| columns.iter().position(|column| id(column) == Some(leaf.id));
         let present = schema.project(|leaf| index_of(leaf).is_some());
         let indexes: Vec<usize> = present.root().leaves().into_iter().filter_map(index_of).collect();
+        // A path says, for each field from the root to a leaf, whether it is required, optional or repeated.
+        // `levels::translate` returns `None` if the two paths nest the column differently.
         let in_file = levels::paths_in_file(metadata.file_metadata().schema_descr().root_schema());
         let in_schema = levels::paths_in_schema(present.root());
         let mut levels = Vec::new();
@@ -266,6 +270,7 @@ fn padding_entries(parent: &Field, surplus: &HashMap<i32, i64>) -> i64 {
     // `fewest` is `None` for a field of which the file has no leaf. Otherwise it bounds the field's elements, because
     // deeper lists only add entries.
     let fewest = |field: &Field| field.leaves().iter().filter_map(|leaf| surplus.get(&leaf.id).copied()).min();
+    // `depth` is the number of lists and maps around a field, and `columns` has one position for each of its leaves.
     let repeats = parent.depth > 0 || matches!(parent.kind, Kind::List | Kind::Map);
     let elements = if repeats { fewest(parent).unwrap_or(0) } else { 0 };
     let of_child = |child: &Field| match fewest(child) {

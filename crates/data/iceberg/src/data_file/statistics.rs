@@ -22,12 +22,15 @@ enum Bound {
 pub(super) fn describe(file: &mut DataFile, schema: &Schema, metadata: &ParquetMetaData) {
     let groups = metadata.row_groups();
     file.rows = groups.iter().map(|group| group.num_rows()).sum();
+    // A query engine may split the file into tasks at these positions, which are the starts of the row groups. A row
+    // group starts at the first byte of its first column chunk.
     let starts = groups.iter().filter_map(|group| Some(group.columns().first()?.byte_range().0.cast_signed()));
     file.split_offsets = starts.collect();
 
+    // The leaves are the fields that have a Parquet column, in the order of the columns.
     let leaves = schema.root().leaves();
     for (index, leaf) in leaves.iter().enumerate() {
-        // A leaf with a depth is within a list or a map, and gets no statistics.
+        // `depth` counts the enclosing lists and maps. A leaf within one gets no statistics.
         if leaf.depth > 0 || (index >= FIRST_COLUMNS && index + LAST_COLUMNS < leaves.len()) {
             continue;
         }
@@ -36,12 +39,14 @@ pub(super) fn describe(file: &mut DataFile, schema: &Schema, metadata: &ParquetM
         file.column_sizes.push((leaf.id, chunks().map(|chunk| chunk.compressed_size()).sum()));
         // Iceberg's count includes the nulls, so outside of a list it is the number of rows.
         file.value_counts.push((leaf.id, file.rows));
+        // A count is left out if any chunk lacks it.
         let nulls: Option<u64> = chunks().map(|chunk| chunk.statistics()?.null_count_opt()).sum();
         file.null_counts.extend(nulls.map(|count| (leaf.id, count.cast_signed())));
         if matches!(leaf.kind, Kind::Float | Kind::Double) {
             let nans: Option<u64> = chunks().map(|chunk| chunk.statistics()?.nan_count_opt()).sum();
             file.nan_counts.extend(nans.map(|count| (leaf.id, count.cast_signed())));
-            // Some readers order NaN above all numbers, and would skip the file by its upper bound.
+            // Some readers order NaN above all numbers, and would skip the file by its upper bound. So a column that
+            // may have a NaN gets no bounds.
             if nans != Some(0) {
                 continue;
             }
@@ -72,6 +77,7 @@ fn range(leaf: &Field, statistics: &Statistics) -> Option<[Bound; 2]> {
             Statistics::Float(_) => float(f32::from_le_bytes(bytes.try_into().ok()?).into()),
             Statistics::Double(_) => float(f64::from_le_bytes(bytes.try_into().ok()?)),
             _ => match leaf.kind {
+                // `widen_decimal` sign-extends the bytes to 16, and fails if the number does not fit.
                 Kind::Decimal { .. } => Some(Bound::Integer(i128::from_be_bytes(widen_decimal(bytes)?))),
                 Kind::String if std::str::from_utf8(bytes).is_ok() => Some(Bound::Bytes(bytes.to_vec())),
                 // Readers disagree about the order of bytes, and queries rarely filter raw values by range.

@@ -119,11 +119,13 @@ impl<'a> DataWriter<'a> {
         self.file.bytes += output.len() as i64;
         self.upload.write(output.into()).await?;
         self.upload.finish().await?;
+        // This fills in the row count, the split offsets and the column statistics from the file's footer.
         statistics::describe(&mut self.file, self.schema, &metadata);
         Ok(self.file)
     }
 }
 
+/// `words` has one element for each value that is not null, so a column with too few of them keeps its dictionary.
 fn is_mostly_distinct(column: &Column) -> bool {
     if column.words.len() < SAMPLE_VALUES {
         return false;
@@ -137,7 +139,8 @@ fn is_mostly_distinct(column: &Column) -> bool {
     distinct.len() > MAX_DISTINCT_IN_SAMPLE
 }
 
-/// The type that the specification's appendix A gives a field.
+/// The Parquet type that appendix A of Iceberg's specification gives a field. It carries the field's id, because
+/// Iceberg finds a column by id and not by name.
 fn parquet_type(field: &Field) -> Result<TypePtr> {
     let repetition = if field.is_required { Repetition::REQUIRED } else { Repetition::OPTIONAL };
     let group = |logical, fields| {
@@ -172,6 +175,7 @@ fn parquet_type(field: &Field) -> Result<TypePtr> {
         Kind::TimestampTz => logical(Physical::INT64, LogicalType::timestamp(true, TimeUnit::MICROS)),
         Kind::Decimal { precision, scale } => {
             let decimal = LogicalType::decimal(scale.into(), precision.into());
+            // This is the smallest number of bytes that holds `precision` digits and a sign.
             let length = Kind::decimal_bytes(precision);
             let builder = match precision {
                 ..=9 => logical(Physical::INT32, decimal),

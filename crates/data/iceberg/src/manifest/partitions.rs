@@ -55,12 +55,15 @@ impl<'a> TypedSpec<'a> {
             let mut encoded = Vec::new();
             match (value, *kind) {
                 (PartitionValue::Null, _) => {}
+                // `Long` holds booleans, integers, dates and times. `Bytes` holds the types for which `has_bytes` is
+                // true. Avro encodes an int like a long.
                 (PartitionValue::Long(flag), Kind::Boolean) => encoded.push((*flag != 0).into()),
                 (PartitionValue::Long(number), kind) if !kind.has_bytes() => write_long(&mut encoded, *number),
                 (PartitionValue::Bytes(bytes), Kind::String | Kind::Binary) => write_bytes(&mut encoded, bytes),
                 (PartitionValue::Bytes(bytes), Kind::Decimal { precision, .. }) => {
-                    // The value is sign-extended to 16 bytes, and then cut to the fixed length of the current
-                    // precision.
+                    // The bytes are a big-endian two's complement number of any length. `widen_decimal` sign-extends it
+                    // to 16 bytes, and fails if it cannot. Avro's fixed type has only the bytes that the precision
+                    // needs.
                     encoded.extend(&widen_decimal(bytes).ok_or_else(invalid)?[16 - Kind::decimal_bytes(precision)..]);
                 }
                 (PartitionValue::Bytes(bytes), Kind::Uuid) if bytes.len() == 16 => encoded.extend(&**bytes),
@@ -69,6 +72,7 @@ impl<'a> TypedSpec<'a> {
                 }
                 _ => return Err(invalid()),
             }
+            // Each field is a union of null and its type.
             write_optional(out, (*value != PartitionValue::Null).then_some(encoded), |out, encoded| {
                 out.extend(encoded)
             });
@@ -93,7 +97,8 @@ impl<'a> TypedSpec<'a> {
     }
 }
 
-/// A number by which the value sorts, and its single-value serialization. Other values sort by these bytes.
+/// A value's sort key: a number, and the value's single-value serialization. The number is 0 for a value that sorts by
+/// its bytes. `None` for a null.
 fn bound(value: &PartitionValue<'_>, kind: Kind) -> Option<(i128, Vec<u8>)> {
     Some(match (value, kind) {
         (PartitionValue::Null, _) => return None,

@@ -13,8 +13,10 @@ const PARTITION_STATISTICS: &str = "partition-statistics";
 /// What the earlier updates of a commit have added.
 #[derive(Default)]
 struct Added {
+    /// The ids for which -1 stands in a later update.
     spec_id: Option<i32>,
     sort_order_id: Option<i64>,
+    /// `set_reference` needs these to tell a new snapshot from a rollback to an existing one.
     snapshot_ids: Vec<i64>,
 }
 
@@ -64,7 +66,9 @@ impl Metadata {
     fn update(&mut self, update: Update, added: &mut Added, creates: bool) -> Result<()> {
         match update {
             Update::AddSchema { mut schema, .. } => {
+                // `last_id` is the highest field id in the schema, including those of nested fields.
                 self.last_column_id = self.last_column_id.max(Schema::from_json(&schema)?.root().last_id());
+                // The catalog assigns the id, whatever the request says. `next_schema_id` is the highest one plus 1.
                 schema["schema-id"] = self.next_schema_id().into();
                 self.schemas.push(schema);
             }
@@ -72,7 +76,7 @@ impl Metadata {
                 self.current_schema_id = if schema_id == -1 { self.next_schema_id() - 1 } else { schema_id };
             }
             Update::RemoveSchemas { schema_ids } => {
-                // The highest id stays, so that none is used twice.
+                // The highest id stays, so that none is used twice. `apply` fails if the current schema is removed.
                 let last = i64::from(self.next_schema_id() - 1);
                 let is_removed = |id: i64| id != last && schema_ids.contains(&id);
                 self.schemas.retain(|schema| !schema["schema-id"].as_i64().is_some_and(is_removed));
@@ -90,6 +94,7 @@ impl Metadata {
             Update::AddSortOrder { sort_order } => added.sort_order_id = Some(self.add_sort_order(&sort_order)?),
             Update::SetDefaultSortOrder { sort_order_id } => {
                 let id = added.sort_order_id.filter(|_| sort_order_id == -1).unwrap_or(sort_order_id);
+                // Sort orders are kept as plain JSON in `others`, which has the entries that this crate only stores.
                 if !self.list("sort-orders").iter().any(|order| order["order-id"] == id) {
                     return Err(Error::Invalid(format!("the table has no sort order {id}")));
                 }
@@ -197,8 +202,7 @@ impl Metadata {
         }
     }
 
-    /// A list among the entries that this crate only stores.
-    /// It is created if it is missing.
+    /// A list in `others`, which has the entries that this crate only stores. It is created if it is missing.
     pub(crate) fn list(&mut self, key: &str) -> &mut Vec<Value> {
         let entry = self.others.entry(key).or_insert(Value::Null);
         if !entry.is_array() {
@@ -250,7 +254,8 @@ impl Metadata {
         let last_removed = self.snapshot_log.iter().rposition(|entry| ids.contains(&entry.snapshot_id));
         self.snapshot_log.drain(..last_removed.map_or(0, |index| index + 1));
 
-        // Each new column adds a whole schema. The highest id stays, so that none is used twice.
+        // Each schema change stores a whole schema, so the unused ones are removed. The current one and any later ones
+        // stay, so that no id is used twice.
         let mut used: HashSet<i64> =
             self.snapshots.iter().filter_map(|snapshot| snapshot.schema_id).map(i64::from).collect();
         // Only an old schema has the type of a dropped column by which files are still partitioned.

@@ -1,6 +1,7 @@
-//! `Struct`, `Value` and `ListValue` as nested columns, which tables of the previous version have beside the JSON text.
+//! `Struct`, `Value` and `ListValue` as nested columns. Tables have these three JSON types as JSON text, but those that
+//! an earlier version of Vltava has created also have the nested columns.
 //!
-//! Each field of these types is repeated after the fields of its message, in the shape and in the datum.
+//! So each field of these types gets a *copy* after the fields of its message, in the shape and in the datum.
 //! A *shape* is a declared type, and a *datum* is a value with that structure.
 
 use formats::protobuf::has_presence;
@@ -34,10 +35,11 @@ pub(super) fn shapes(message: &MessageDescriptor) -> impl Iterator<Item = Shape>
     repeated_fields(message).map(copy)
 }
 
-/// The shape of a field, in which the JSON types are ordinary messages.
-/// `path` has the enclosing messages.
+/// The shape of a field, in which the JSON types are ordinary messages instead of text. `path` has the enclosing
+/// messages, to end the recursion: `Value` can contain itself through `Struct` and `ListValue`.
 fn field_shape(field: &FieldDescriptor, path: &mut Vec<MessageDescriptor>) -> Shape {
-    // A scalar has no enclosing messages to check, and needs no shared limit on its size.
+    // `item_shape` gives the shape of one value. Its path and its budget bound nested messages, so a scalar needs only
+    // empty ones.
     let scalar = |field: &FieldDescriptor| item_shape(field, &mut Vec::new(), &mut Budget::default());
     let item = match item_of(field).kind() {
         // A message within itself gets the default shape, which has no column.
@@ -80,7 +82,7 @@ fn datum(value: &Value, field: &FieldDescriptor) -> Datum<'static> {
             let mut entries: Vec<_> = entries.iter().collect();
             entries.sort_by_key(|(key, _)| *key);
             let pairs =
-                // Only an enum needs its field, and the keys and values of a `Struct` are none. So the map's field
+                // Only an enum needs its field, and no key or value of these maps is an enum. So the map's field
                 // serves for both.
                 entries.into_iter().flat_map(|(key, value)| [datum(&key.clone().into(), field), datum(value, field)]);
             Datum::Items(pairs.collect())

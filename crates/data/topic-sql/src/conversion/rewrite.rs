@@ -1,4 +1,5 @@
-//! Applies a [`Conversion`] to the JSON of a value.
+//! Applies a [`Conversion`] to the JSON of a value. It makes a value that one schema has written fit the topic's newest
+//! schema, and gives decimals and times the form that queries see.
 //!
 //! A *mask* is the text that replaces a value that the caller must not see.
 
@@ -38,8 +39,10 @@ impl Conversion {
         }
         // Objects and arrays return at once. For the others, `None` means that nothing was appended.
         let written = match (self, json.as_bytes().first()) {
+            // `members` has the fields that are renamed, converted or new.
             (Conversion::Struct(members), Some(b'{')) => return members.write(json, out),
-            // The flag says whether the record is labelled, which means that it is under the name of its branch.
+            // An Avro union of records. The flag says whether the record is labelled, which means that it is under the
+            // name of its branch. `None` means that neither a label nor the fields identify a branch.
             (Conversion::Union(_), Some(b'{')) => match self.branch_of(json) {
                 Some((branch, true)) => return branch.write_labelled(json, out),
                 Some((branch, false)) => return branch.conversion.write(json, out),
@@ -55,6 +58,8 @@ impl Conversion {
             }
             // The characters of a mask would be read as bytes.
             _ if json.contains(config::secrets::MASK) => None,
+            // In these arms, `bytes` says how the JSON string encodes bytes: as base64, or as one character for each. A
+            // decimal is the bytes of its unscaled value, and becomes a JSON number.
             (Conversion::Decimal(scale, bytes), _) => match bytes.decode(json) {
                 Some(unscaled) => Some(write_decimal(&unscaled, *scale, out)?),
                 None => None,
@@ -66,14 +71,20 @@ impl Conversion {
             (Conversion::Time(kind, unit_nanos), _) => {
                 time_of(json, *kind, *unit_nanos).map(|text| write_utf8_string(out, &text))
             }
+            // A duration in microseconds becomes a string of seconds, such as `"90s"`.
             (Conversion::Microseconds, _) => json.parse().ok().map(|micros| write_duration(micros, out)),
-            // JSON Schema's `number` also serves for long ids, which a double would round.
+            // A double that is written as an integer gets a fraction. JSON Schema's `number` also serves for long ids,
+            // which stay as they are if a double would round them.
             (Conversion::Real, _) if row::is_exact_integer(json) => write!(out, "{json}.0").ok(),
+            // This maps the renamed values of a Protobuf enum to their new names.
             (Conversion::Symbols(new_names), _) => {
                 new_names.get(json.trim_matches('"')).map(|name| write_utf8_string(out, name))
             }
+            // This maps the values of a Protobuf field that has changed between an integer and an enum.
             (Conversion::Retyped(values), _) => values.get(json).map(|value| out.extend_from_slice(value.as_bytes())),
+            // The schema's time has no zone, so the final `Z` of its text is dropped.
             (Conversion::WithoutZone, _) => json.strip_suffix("Z\"").and_then(|start| write!(out, "{start}\"").ok()),
+            // In these two arms, the field has changed between bytes and a string in the newest schema.
             (Conversion::BytesToText(bytes), _) => match bytes.decode(json).map(String::from_utf8) {
                 Some(Err(_)) => return Err("its bytes are not text, as the newest schema says".to_owned()),
                 text => text.and_then(Result::ok).map(|text| write_utf8_string(out, &text)),

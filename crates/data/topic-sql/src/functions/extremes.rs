@@ -19,7 +19,7 @@ pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// The greatest or the least argument, as `wanted` says. It is null if all are.
+/// The greatest or the least argument, as `wanted` says. It is null if all are, and an error if `compare` fails.
 fn extreme(arguments: impl Iterator<Item = Value>, wanted: Ordering) -> Outcome {
     let mut best = Value::Null;
     let mut has_real = false;
@@ -30,8 +30,8 @@ fn extreme(arguments: impl Iterator<Item = Value>, wanted: Ordering) -> Outcome 
         }
     }
     Ok(match best {
-        // Otherwise `greatest(price, 1) / 2` would be a division of integers in some rows only.
-        // An integer that a double cannot hold exactly stays one.
+        // If any argument is a real, so is the result. Otherwise `greatest(price, 1) / 2` would be an integer division
+        // in just those rows in which 1 wins. An integer of more than 53 bits stays one, because a double may round it.
         Value::Integer(integer) if has_real && integer.unsigned_abs() < 1 << f64::MANTISSA_DIGITS => {
             Value::Real(integer as f64)
         }
@@ -39,7 +39,8 @@ fn extreme(arguments: impl Iterator<Item = Value>, wanted: Ordering) -> Outcome 
     })
 }
 
-/// Texts that are times or durations compare by what they stand for. Values of different types are an error.
+/// Texts that are times or durations compare by what they stand for. Integers and reals compare with each other, but
+/// any other mix of types is an error.
 fn compare(left: &Value, right: &Value) -> Result<Ordering, String> {
     match (left, right) {
         (Value::Text(left), Value::Text(right)) => Ok(crate::collation::compare(left, right)),

@@ -1,4 +1,5 @@
-//! `->>`, `->` and `json_extract`. SQLite's own round a long number, and lack the paths of filters.
+//! `->>`, `->` and `json_extract`. SQLite's own versions round a long number, and lack the path syntax of Vltava's
+//! record filters, such as `items[0].sku`.
 
 use std::sync::Arc;
 
@@ -56,7 +57,8 @@ fn extract(session: &Session, json: &Value, path: &Value) -> Outcome {
     Ok(found.unwrap_or(Value::Null))
 }
 
-/// The JSON text at a path, without spaces between its parts.
+/// `->`: the JSON text at a path, without spaces between its parts. `context` has the two arguments, the JSON and the
+/// path. The result is null if either is null, or if the JSON lacks the path.
 fn extract_text(session: &Session, context: &Context<'_>) -> Outcome {
     let [json, path] = [0, 1].map(|index| Value::of_sql(context.get_raw(index)));
     let Some(text) = json.text().filter(|_| path != Value::Null) else { return Ok(Value::Null) };
@@ -77,8 +79,8 @@ fn extract_text(session: &Session, context: &Context<'_>) -> Outcome {
         (found, _) => found?.map(|json| present(session, json)).transpose()?,
     };
     if let Value::Text(path) = &path {
-        // Only the path's existence is recorded, for which a null stands. The type of the value does not matter for
-        // `->`.
+        // The session warns after the run of a path that no record has. `->` records only whether it has found the
+        // path, for which a null stands in place of the value.
         session.paths.lock().add(path, found.map(|_| &Value::Null));
     }
     Ok(found.map_or(Value::Null, |json| Value::Text(compact(json))))
@@ -97,6 +99,7 @@ fn present<'a>(session: &Session, json: &'a str) -> Result<&'a str, String> {
         options if options.is_tolerant() => (format!("{message}. The query takes null for such values"), "null"),
         _ => return Err(format!("{message}. Skipping errors gives null for it")),
     };
+    // `warn` reports each text only once.
     session.warn(warning).map(|()| json).map_err(|error| error.to_string())
 }
 

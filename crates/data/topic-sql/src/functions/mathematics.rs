@@ -10,6 +10,7 @@ use super::numbers::{self, number, real};
 use crate::Value;
 use crate::session::Session;
 
+/// Adds the functions to SQLite. `session` has the running query's options, and collects its warnings.
 pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
     type Unary = fn(f64) -> f64;
     let unary: [(&str, Unary); 15] = [
@@ -30,13 +31,15 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
         ("degrees", f64::to_degrees),
     ];
     // With `add_tolerant`, a value outside of the domain gives null and a warning if the query tolerates invalid
-    // values. The range is the allowed numbers of arguments.
+    // values. With `add`, every error fails the query. The range is the allowed numbers of arguments. Both return null
+    // for a null argument, without calling the function. `real` converts a number, also one as text, to a double.
     for (name, function) in unary {
         super::add_tolerant(connection, session.clone(), name, 1..=1, move |arguments| {
             defined(function(real(&arguments[0])?))
         })?;
     }
 
+    // SQLite tells functions apart by their number of arguments, so this does not replace the `log` above.
     super::add_tolerant(connection, session.clone(), "log", 2..=2, logarithm)?;
     for name in ["pow", "power"] {
         super::add_tolerant(connection, session.clone(), name, 2..=2, |arguments| {
@@ -74,6 +77,7 @@ fn logarithm(arguments: &[Value]) -> Outcome {
 
 /// It has the sign of the dividend. As with `/` and `%`, a divisor of zero gives null.
 fn remainder(arguments: &[Value]) -> Outcome {
+    // `number` and `real` also accept text that is a number, and fail for other text. `number` keeps an integer exact.
     let dividend = number(arguments[0].as_sql())?;
     let divisor = number(arguments[1].as_sql())?;
     if real(&divisor)? == 0.0 {

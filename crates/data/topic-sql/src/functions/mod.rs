@@ -31,14 +31,17 @@ const INVALID_VALUE: &str = "a value is not";
 /// The result, or why there is none.
 type Outcome = Result<Value, String>;
 
-/// Adds all functions to a query's connection. Their warnings go to `session`.
+/// Adds all functions to a query's connection. `session` is the query's state, which has its options and takes the
+/// functions' warnings.
 pub(crate) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
     let shared = session.clone();
-    // The statement's `try_cast(x AS TYPE)` has been rewritten to two arguments, the second of which names the type.
+    // `try_cast` is a cast that gives null for a value that it cannot convert. The statement's `try_cast(x AS TYPE)`
+    // has been rewritten to two arguments, the second of which names the type.
     add(connection, "try_cast", 2..=2, move |arguments| {
         let cast = crate::guards::try_cast(&arguments[0], &arguments[1])?;
         if matches!(cast, Value::Integer(_)) && crate::guards::has_fraction(&arguments[0]) {
             let warning = "try_cast to INTEGER cuts off a fraction; write round(try_cast(VALUE AS REAL)), or use trunc";
+            // `warn` fails only if the caller has dropped the query.
             shared.warn(warning.to_owned()).map_err(|error| error.to_string())?;
         }
         Ok(cast)

@@ -19,7 +19,7 @@ const AMOUNT_PLACES: u32 = 8;
 const UNITS: i128 = 10_i128.pow(AMOUNT_PLACES);
 /// A double below this has at most 14 digits with eight places.
 const SMALL_AMOUNT: f64 = 1e6;
-/// Shortest digits of at least this value are 15 or more, and so use all of a double.
+/// A double whose shortest digits, read as an integer, reach this value has 15 or more, and so uses all its digits.
 const LONG_DIGITS: i128 = 10_i128.pow(f64::DIGITS - 1);
 /// The most decimal places that such a number may have as an amount.
 const LONG_AMOUNT_PLACES: i64 = 4;
@@ -29,7 +29,7 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
     for name in ["sum", "avg", "total"] {
         connection.create_window_function(name, 1, FLAGS, Sum { name, session: session.clone() })?;
     }
-    // The range is the allowed numbers of arguments.
+    // The range is the allowed numbers of arguments. Each function returns null if an argument is null.
     super::add(connection, "round", 1..=2, |arguments| round(arguments, Rounding::Nearest))?;
     super::add(connection, "trunc", 1..=2, |arguments| round(arguments, Rounding::TowardZero))?;
 
@@ -107,7 +107,11 @@ enum Rounding {
     TowardZero,
 }
 
-/// Rounds the decimal digits. The double nearest to 2.675 is below it, and still gives 2.68.
+/// SQL's `round(x, places)` and `trunc(x, places)`. `places` is 0 by default, and a negative one rounds to tens,
+/// hundreds and so on. An integer stays an integer.
+///
+/// It rounds the decimal digits, and not the binary value: the double nearest to 2.675 is below it, and still gives
+/// 2.68.
 fn round(arguments: &[Value], rounding: Rounding) -> Outcome {
     let places = match arguments.get(1) {
         None => 0,
@@ -116,6 +120,7 @@ fn round(arguments: &[Value], rounding: Rounding) -> Outcome {
         Some(_) => return Err("the number of places must be an integer".to_owned()),
     };
     let value = number(arguments[0].as_sql())?;
+    // The value is `digits × 10^exponent`.
     let parts = match value {
         Value::Integer(integer) => Some((integer.into(), 0)),
         // The places that are asked for reach beyond the 15th digit, so those digits must not be removed as noise.
@@ -130,6 +135,7 @@ fn round(arguments: &[Value], rounding: Rounding) -> Outcome {
     let dropped = (-places - exponent).clamp(0, 30);
     let divisor = 10_i128.pow(dropped as u32);
     let half = if rounding == Rounding::Nearest { divisor / 2 } else { 0 };
+    // The division truncates toward zero, so adding half the divisor away from zero first rounds to the nearest.
     let kept = (digits + digits.signum() * half) / divisor;
     match value {
         Value::Integer(_) => {
@@ -277,7 +283,7 @@ impl Sum {
             return Ok(());
         }
         if let ValueRef::Real(real) = context.get_raw(0) {
-            // SQLite turns an integer that overflows into a double, which gets a warning.
+            // SQLite turns an integer that overflows into a double, so a double beyond 64 bits gets a warning.
             self.session.check_magnitude(real).map_err(|error| self.session.fail(error))?;
         }
         let added = number(context.get_raw(0)).and_then(|value| total.add(value, sign));

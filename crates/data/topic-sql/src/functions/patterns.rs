@@ -40,6 +40,7 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
     let patterns = Arc::new(Patterns { session: session.clone(), cache: Mutex::default() });
     for (name, counts, function) in functions {
         let patterns = patterns.clone();
+        // `add` returns null for a call with a null argument, so these functions never get one.
         super::add(connection, name, counts, move |arguments| function(&patterns, arguments))?;
     }
     Ok(())
@@ -134,6 +135,7 @@ impl Patterns {
 
     /// `regexp_replace(TEXT, PATTERN, REPLACEMENT [, FLAGS])`. It replaces the first match, or all with the flag `g`.
     fn replace(&self, arguments: &[Value]) -> Outcome {
+        // `text` gives a number as its digits, and fails for binary data.
         let input = text(&arguments[0])?;
         let flags = Flags::parse(arguments.get(3), true)?;
         let regex = &self.prepare(&arguments[1], flags, &input)?.regex;
@@ -154,6 +156,8 @@ impl Patterns {
                     Part::Literal(literal) => literal,
                     Part::Group(group) => groups.get(*group).map_or("", |group| group.as_str()),
                 });
+                // References to groups can multiply the text, so the limit on one value is checked while the result
+                // grows.
                 if result.len() as u64 > sandbox::max_value_bytes(limits) {
                     return Err(self.stop(advice::too_long(limits)));
                 }
@@ -222,7 +226,7 @@ fn compile(pattern: &str, flags: Flags) -> Result<Compiled, String> {
         match builder.size_limit(size_limit).dfa_size_limit(size_limit).build() {
             Ok(regex) => return Ok(Compiled { regex, size_limit }),
             Err(regex::Error::CompiledTooBig(_)) => {}
-            // The lines before the last quote the pattern, which may come from a record.
+            // Only the last line is shown. The others quote the pattern, which may come from a record.
             Err(error) => {
                 let message = error.to_string();
                 let reason = message.lines().last().unwrap_or_default().trim_start_matches("error: ");

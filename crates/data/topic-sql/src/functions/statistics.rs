@@ -68,7 +68,8 @@ impl Number {
     }
 }
 
-/// The first argument of an aggregate, or `None` if it is null.
+/// The first argument of an aggregate, or `None` if it is null. Text that is a number counts as one. Other text and an
+/// infinite value are errors.
 fn input(context: &Context<'_>, name: &str) -> rusqlite::Result<Option<Number>> {
     match number(context.get_raw(0)).map_err(|reason| failure(name, &reason))? {
         Value::Real(real) if real.is_infinite() => Err(failure(name, INFINITE)),
@@ -141,13 +142,15 @@ impl Values {
         *self.numbers.select_nth_unstable_by(position, Number::compare).1
     }
 
-    /// The value at `fraction`, or null without values. Unless it `interpolates`, it is the first value at or above
-    /// that fraction.
+    /// The value at `fraction`, or null without values. If it `interpolates`, as SQL's `percentile_cont` does, the
+    /// result lies on the line between the two nearest values. Otherwise it is the lowest value that at least this
+    /// fraction of the values does not exceed, as for `percentile_disc`.
     fn percentile(&mut self, interpolates: bool) -> Value {
         let count = self.numbers.len();
         let Some(fraction) = self.fraction.filter(|_| count > 0) else { return Value::Null };
         if !interpolates {
-            // 0.07 * 100 is just above 7 as a double.
+            // The rank counts from 1. The product is rounded to 15 significant digits, because 0.07 * 100 is just above
+            // 7 as a double, and would give the rank 8.
             let rank = to_15_digits(fraction * count as f64).ceil() as usize;
             return match self.nth(rank.clamp(1, count) - 1) {
                 Number::Integer(integer) => Value::Integer(integer),
@@ -155,15 +158,17 @@ impl Values {
             };
         }
 
+        // The position counts from 0 in ascending order, and may lie between two values.
         let position = to_15_digits(fraction * (count - 1) as f64);
         let lower = self.nth(position.floor() as usize).real();
         let upper = self.nth(position.ceil() as usize).real();
         if lower == upper {
             return Value::Real(lower);
         }
-        // The difference between two positions has their rounding errors, but fewer digits.
-        // So the weight is rounded to 12 places.
+        // The fractional part keeps the whole rounding error of `position`, but has fewer significant digits. Rounding
+        // it to 12 places removes that error.
         let weight = (position.fract() * 1e12).round() / 1e12;
+        // `without_noise` rounds away the error of the arithmetic, which lies beyond the 15th digit.
         Value::Real(without_noise(lower * (1.0 - weight) + upper * weight))
     }
 }

@@ -11,8 +11,8 @@ use crate::conversion::ByteText;
 use crate::session::Session;
 
 pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
-    // With `add_tolerant`, an invalid value gives null and a warning if the query tolerates such values. The range is
-    // the allowed numbers of arguments.
+    // The range is the allowed numbers of arguments, and a null argument gives null. With `add_tolerant`, an invalid
+    // value gives null and a warning if the query tolerates such values.
     super::add_tolerant(connection, session.clone(), "from_base64", 1..=1, |arguments| {
         let bytes = ByteText::Base64.decode_text(&text(&arguments[0])?);
         bytes.map(Value::Bytes).ok_or_else(|| "a value is not in Base64".to_owned())
@@ -29,6 +29,7 @@ pub(super) fn text(value: &Value) -> Result<Cow<'_, str>, String> {
     }
 }
 
+/// `split_part(TEXT, SEPARATOR, NUMBER)`: the part with this number, counted from 1, or from the end if it is negative.
 /// As in PostgreSQL, an empty separator splits nothing, and a part that does not exist is empty.
 fn split_part(arguments: &[Value]) -> Outcome {
     let input = text(&arguments[0])?;

@@ -36,19 +36,22 @@ pub(crate) const NOT_A_TIME: &str =
 const BUILT_IN: [(&str, usize); 6] =
     [("date", 0), ("time", 0), ("datetime", 0), ("julianday", 0), ("unixepoch", 0), ("strftime", 1)];
 
-/// Adds the collation and the functions of times. Each range is the allowed numbers of arguments. With `add_tolerant`,
-/// an invalid value gives null and a warning if the query tolerates such values.
+/// Adds the collation and the functions of times. `session` is the state of the query that uses the connection. Each
+/// range is the allowed numbers of arguments, and a null argument gives null. With `add_tolerant`, an invalid value
+/// gives null and a warning if the query tolerates such values.
 pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusqlite::Result<()> {
     connection.create_collation(TIME_COLLATION, crate::collation::compare)?;
 
+    // `ago('15m')` is the time 15 minutes before the query's present.
     let shared = session.clone();
     super::add(connection, "ago", 1..=1, move |arguments| {
         let age_ms = duration_ms(&arguments[0])?;
-        // `max_age_ms` is the length of a standing query's window, and `now_ms` its end. For another query, `now_ms` is
-        // its start.
+        // In a standing query, the present `now_ms` is the end of the window. In another, it is the query's start.
+        // `max_age_ms` is the window's length if a standing query uses `_timestamp`, and otherwise `i64::MAX`.
         if age_ms > shared.max_age_ms.load(Relaxed) {
             let warning = "ago reaches back before the window, whose records are the only ones that a step reads; \
                            to count older ones, make the window longer";
+            // `warn` reports each text once. It fails only if the caller has dropped the query.
             shared.warn(warning.to_owned()).map_err(|error| error.to_string())?;
         }
         Ok(Value::Integer(shared.now_ms.load(Relaxed).saturating_sub(age_ms)))
@@ -87,9 +90,11 @@ pub(super) fn register(connection: &Connection, session: &Arc<Session>) -> rusql
         date_trunc(arguments)
     })?;
 
-    // A replaced function can be reached only on another connection.
+    // The functions below replace SQLite's own, and still call those. A replaced function can be reached only on
+    // another connection.
     let plain = Arc::new(Mutex::new(Connection::open_in_memory()?));
-    // SQLite calls these for the keywords, and its own would read the clock in a step of the past.
+    // SQLite calls these for the keywords such as `CURRENT_DATE`. Its own would read the system's clock, even if a
+    // standing query runs a step whose window has ended in the past.
     for (keyword, name) in [("current_date", "date"), ("current_time", "time"), ("current_timestamp", "datetime")] {
         let plain = plain.clone();
         let session = session.clone();
@@ -126,7 +131,8 @@ pub(crate) fn nanos_of(text: &str) -> Option<i128> {
     starts_with_date.then(|| written_time(text)).flatten().map(|time| time.nanos)
 }
 
-/// It also reads Go's `2026-01-31 12:00:00 +0100 CET`, whose words after the offset add nothing.
+/// Parses ISO 8601 or another unambiguous form, without any formats of the user's (`&[]`). It also reads Go's
+/// `2026-01-31 12:00:00 +0100 CET`, whose words after the offset add nothing.
 fn written_time(text: &str) -> Option<WrittenTime> {
     WrittenTime::parse(text, &[]).or_else(|| {
         let (end, _) = text.match_indices(' ').nth(2)?;
@@ -171,7 +177,8 @@ fn in_zone(session: &Session, name: &str, position: usize, arguments: &[Value]) 
         let now = time(&Value::Integer(session.now_ms.load(Relaxed)), &TimeZone::UTC)?;
         arguments[position] = Value::Text(now.to_string());
     }
-    // These give a number that identifies the instant, so shifting the time to a zone's clock would falsify it.
+    // These, and `strftime` with the format `%s`, give a number that identifies the instant, so shifting the time to a
+    // zone's clock would falsify it.
     let is_instant = ["julianday", "unixepoch"].contains(&name) || arguments[0] == Value::Text("%s".to_owned());
     // SQLite's modifiers are in lower case, or start with a number.
     let is_zone = |text: &str| text.contains('/') || text == "UTC";
@@ -219,6 +226,7 @@ fn built_in(plain: &Connection, name: &str, position: usize, mut arguments: Vec<
     // With one of these modifiers, the statement says itself what the number counts.
     let has_unit =
         matches!(arguments.get(position + 1), Some(Value::Text(unit)) if ["unixepoch", "auto"].contains(&&**unit));
+    // A number counts as milliseconds if it is too large to be a time in seconds or in days.
     let is_milliseconds = match arguments[position] {
         Value::Integer(number) => is_beyond_seconds(number as f64),
         Value::Real(number) => is_beyond_seconds(number),

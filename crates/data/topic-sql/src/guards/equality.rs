@@ -12,9 +12,11 @@ use crate::Value;
 use crate::units::Unit;
 
 impl Check<'_> {
-    /// Returns the literal that means the same as `value`, so that SQLite finds the two equal. `None` passes the value
-    /// on unchanged, and null replaces a rejected one.
+    /// Guards an operand that is compared with `literals`, as in `a = 1` or `a IN (1, 2)`. Returns the literal that
+    /// means the same as `value`, so that SQLite finds the two equal. `None` passes the value on unchanged, and null
+    /// replaces a rejected one.
     pub(super) fn among(&self, side: &Side, literals: &[Value], value: ValueRef<'_>) -> Result<Option<Value>, Failed> {
+        // The operand's text in the statement.
         let name = &side.written;
         let is_word = |value: ValueRef<'_>| matches!(value, ValueRef::Text(b"true" | b"false"));
         let has_boolean = || literals.iter().any(|literal| matches!(literal, Value::Boolean(_)));
@@ -26,14 +28,16 @@ impl Check<'_> {
             })?;
             return Ok(Some(Value::Null));
         }
+        // SQLite has no boolean type, so a boolean arrives as 0 or 1.
         if matches!(value, ValueRef::Integer(0 | 1)) && has_word() && !has_boolean() {
             let message = || format!("{name} is a boolean; compare it with true or false, without quotes");
             self.reject_as_null(side, value, message)?;
             return Ok(Some(Value::Null));
         }
 
-        // An enum has the names of its values, which equal no number. If this guard meets only names, a warning follows
-        // the run.
+        // An enum field yields names such as `PAID`, which equal no number. If this guard, identified by `self.number`,
+        // meets only names, a warning follows the run. So `has_numbers` records whether it has met a number too.
+        // `exact_number_of` also reads a number from text, unless a double would round it.
         let as_number = exact_number_of(value);
         let is_name = matches!(value, ValueRef::Text([first, ..]) if first.is_ascii_alphabetic());
         let are_numbers = || literals.iter().all(|literal| matches!(literal, Value::Integer(_) | Value::Real(_)));
@@ -42,11 +46,12 @@ impl Check<'_> {
         }
 
         for literal in literals {
-            // A twin is the same time or the same number in another form or type.
+            // A twin is the same time, duration or number in another form or type.
             let is_twin = match (value, literal.as_sql()) {
                 (ValueRef::Text(text), ValueRef::Text(other)) => order_of_texts(text, other).is_eq(),
                 (ValueRef::Text(_), _) => {
-                    // If the literal looks like a time as a number, a time as text is converted to its unit.
+                    // If the literal has the size of a Unix time, as in seconds or milliseconds, a time as text is
+                    // converted to that unit. Otherwise the text must be a number.
                     let time = time_in(Unit::of_literal(literal), (side, value));
                     time.as_ref().or(as_number.as_ref()).is_some_and(|own| order_of_numbers(own, literal).is_eq())
                 }
@@ -82,7 +87,8 @@ impl Check<'_> {
             members.insert((self.number, is_right, is_text)) && members.contains(&(self.number, !is_right, !is_text))
         };
         if is_mixed {
-            // The mistake is in no single record, so there are no places to search for one.
+            // The mistake is in no single record, so there are no places to search for one. The text says in the
+            // warning what a query that tolerates invalid values does instead of failing.
             self.reject(&[], value, "finds no match between them", || never_equal(left, right))?;
         }
         Ok(())

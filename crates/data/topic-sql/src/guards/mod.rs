@@ -1,5 +1,5 @@
-//! The checks of values that a rewritten statement calls. Without them, SQLite takes text that is no number as 0, and
-//! any text as more than any number.
+//! The *guards*: checks of values, whose calls are inserted into a user's SQL statement before it runs. Without them,
+//! SQLite takes text that is no number as 0, and any text as more than any number.
 //!
 //! A guard that rejects a value fails the query, or gives null if the query tolerates invalid values.
 
@@ -82,9 +82,12 @@ pub(crate) enum Need {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Side {
     pub(crate) written: String,
+    /// Whether it is a column, a literal or computed.
     pub(crate) origin: Origin,
     pub(crate) unit: Option<Unit>,
+    /// Whether it is a time as text whose zone is not known, because `date` or `datetime` has made it.
     pub(crate) lacks_zone: bool,
+    /// Whether it is JSON text, in which a string has its quotes.
     pub(crate) is_json: bool,
     pub(crate) places: Vec<Place>,
 }
@@ -170,6 +173,7 @@ impl Guards {
         for (number, guard) in self.guards.iter().enumerate() {
             let objection = match guard {
                 Guard::Order(sampling) => self.objection_to_order(*sampling),
+                // All values were names, such as those of an enum, so none could equal one of the numeric literals.
                 Guard::Among(side, _) if self.state.lock().has_numbers.get(&number) == Some(&false) => {
                     Some(equality::only_names(&side.written))
                 }
@@ -186,17 +190,21 @@ impl Guards {
     /// the number of its `Guard::Sample`.
     fn objection_to_order(&self, sampling: usize) -> Option<String> {
         let Guard::Sample(written) = &self.guards[sampling] else { return None };
+        // `sort` is the kind that most of the sampled texts have, such as numbers as text.
         let sort = self.state.lock().samples.get(&sampling)?.sort()?;
         Operand { written: written.clone(), sort, origin: Origin::Computed }.objection(&Usage::Ordered)
     }
 
-    /// Runs `_guard(NUMBER, VALUE, …)`. A user can write such a call too, so wrong arguments fail instead of panicking.
+    /// Runs `_guard(NUMBER, VALUE, …)`, where `NUMBER` is an index into `guards`. The variants of `Guard` describe the
+    /// results. A user can write such a call too, so wrong arguments fail instead of panicking. Unlike a rejected
+    /// value, they leave no report in `state`.
     fn call(&self, context: &Context<'_>) -> Result<Output, Failed> {
         let argument = |index: usize| if index < context.len() { Ok(context.get_raw(index)) } else { Err(Failed) };
         let number = argument(0)?.as_i64().ok().and_then(|number| usize::try_from(number).ok()).ok_or(Failed)?;
         let check = Check { guards: self, number };
         let value = argument(1)?;
-        // The statement compares this -1, 0 or 1 with 0, using the original operator.
+        // A comparison such as `a < b` is rewritten to `_guard(NUMBER, a, b) < 0`, so the order is returned as -1, 0
+        // or 1. `check.order` gives `None` if the comparison's result is null.
         let sign = |order: Option<Ordering>| Some(order.map_or(Value::Null, |order| Value::Integer(order as i64)));
 
         // `None` passes the value on unchanged.
@@ -204,6 +212,7 @@ impl Guards {
             Guard::Number(side, need) => check.number(side, need, value)?,
             Guard::Time(side, function) => check.time(side, function, value)?,
             Guard::Json(side) => check.json(side, value)?,
+            // A value that is no text, or cannot be decoded, is passed on.
             Guard::Bytes(bytes) => value.as_str().ok().and_then(|text| bytes.decode_text(text)).map(Value::Bytes),
             Guard::Among(side, literals) => check.among(side, literals, value)?,
             Guard::Comparison(left, operator, right) => {
@@ -227,6 +236,7 @@ impl Guards {
                 check.sample(value);
                 None
             }
+            // Only `take_warnings` uses this guard, so the call must be the user's own.
             Guard::Order(_) => return Err(Failed),
             Guard::Membership(sides) => {
                 // The third argument is 1 for the right side of `IN`, and 0 for the left.

@@ -18,13 +18,16 @@ use crate::term::Class;
 use crate::units::Unit;
 
 impl Check<'_> {
-    /// Checks that a value is a number, or text that is one, and that it suits what it is needed for. `None` passes the
-    /// value on unchanged, and null replaces a rejected one.
+    /// Checks that a value is a number, or text that is one, and that it suits `need`, the use that the statement makes
+    /// of it. Returns the value that SQLite gets in its place, or `None` to leave it unchanged. If the query tolerates
+    /// invalid values, null replaces a rejected one.
     pub(super) fn number(&self, side: &Side, need: &Need, value: ValueRef<'_>) -> Result<Option<Value>, Failed> {
+        // Messages name the operand by its text in the statement.
         let name = &side.written;
         let number = match value {
             ValueRef::Null => return Ok(None),
-            // The result of `->` is JSON text, in which null and the booleans are words, and a string has its quotes.
+            // `is_json` marks JSON text, such as the result of `->`. Its `null`, `true` and `false` become SQL values,
+            // and a string is read without its quotes.
             ValueRef::Text(b"null") if side.is_json => return Ok(Some(Value::Null)),
             ValueRef::Text(word @ (b"true" | b"false")) if side.is_json => {
                 return Ok(Some(Value::Boolean(word == b"true")));
@@ -45,21 +48,24 @@ impl Check<'_> {
                 return Ok(Some(Value::Null));
             }
             (Need::Integer, Value::Real(real)) if real.fract() != 0.0 => {
-                // The warning is the one that the analysis gives for a column that is known to have fractions.
+                // SQLite drops the fraction, which is allowed. `objection` builds the same warning that the check
+                // before the query gives for a column that is known to have fractions.
                 let operand =
                     Operand { written: name.clone(), sort: Sort::Number(Scale::Fractions), origin: side.origin };
                 self.warn(|| operand.objection(&Usage::Truncated).unwrap_or_default());
             }
+            // `domain` has the range of a function that is not defined for all numbers, such as `sqrt`.
             (Need::Argument(function), _) if domain(function).is_some_and(|all| !all.contains(&real_of(&number))) => {
                 self.reject_as_null(side, value, || {
                     format!("{function} is not defined for a value of {name}; leave such values out with WHERE or CASE")
                 })?;
                 return Ok(Some(Value::Null));
             }
-            // Only a warning, because a length of some weeks in milliseconds looks like a time in seconds.
+            // The statement takes the difference between this value and the operand `time`, a timestamp in `unit`.
+            // Another unit causes only a warning, because a duration of some weeks in milliseconds looks like a time in
+            // seconds.
             (Need::Difference(time, unit), _) => {
-                // The value is in a difference with a time in `unit`. Its own unit is known, or else guessed from its
-                // size.
+                // Unless the value's unit is known, it is the one in which the number would be a time of this century.
                 if let Some(own) = side.unit.or(Unit::of_number(real_of(&number))).filter(|own| own != unit) {
                     self.warn(|| own.mismatch(name, *unit, time));
                 }
@@ -67,8 +73,8 @@ impl Check<'_> {
             _ => {}
         }
 
-        // Text keeps all its digits for `sum`. But as an integer, SQLite would read '1e3' as 1.
-        // So text is converted here only in that case, or if it has quotes, which SQLite would read as 0.
+        // Text is passed on unchanged, so that it keeps all its digits for `sum`. It is converted only where SQLite
+        // would misread it: '1e3' as the integer 1, and text in quotes as 0.
         let has_exponent = matches!(value, ValueRef::Text(text) if text.contains(&b'e') || text.contains(&b'E'));
         let has_quotes = matches!(value, ValueRef::Text([b'"', ..]));
         Ok((has_quotes || (has_exponent && *need == Need::Integer)).then_some(number))

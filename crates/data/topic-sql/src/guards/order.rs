@@ -57,7 +57,8 @@ impl Check<'_> {
         if !is_ordered(operator) {
             return Ok(Some(order));
         }
-        // A time or a duration is ordered against a literal that is none, and so by its characters.
+        // A time or a duration that is ordered against a literal of another form would be compared by its characters.
+        // `misfit` has the message for that. The text given to `reject` says what a tolerant query does instead.
         for ((side, value), (other, literal)) in [(left, right), (right, left)] {
             if side.origin != Origin::Literal
                 && other.origin == Origin::Literal
@@ -84,8 +85,8 @@ impl Check<'_> {
         Ok(None)
     }
 
-    /// Orders a number against a value of any type but null. `None` is null, for a rejected value.
-    /// The value of `left` is a number.
+    /// Orders `left`, whose value is a number, relative to `right`, whose value has any type but null. Returns `None`,
+    /// which makes the comparison null, if a value is rejected in a query that tolerates invalid values.
     fn order_with_number(
         &self,
         left: (&Side, ValueRef<'_>),
@@ -93,13 +94,14 @@ impl Check<'_> {
         right: (&Side, ValueRef<'_>),
     ) -> Result<Option<Ordering>, Failed> {
         let own = Value::of_sql(left.1);
+        // If `left` is certainly a time and `right` is a time as text, that text is converted to the unit of `left`.
         if let Some(time) = time_in(left.0.unit, right) {
             return Ok(Some(order_of_numbers(&own, &time)));
         }
         let other = match right.1 {
             ValueRef::Integer(_) | ValueRef::Real(_) => Some(Value::of_sql(right.1)),
-            // Text that is no number equals none, so nothing is invented.
-            // `Less` only stands for "unequal" here.
+            // A test for equality rejects nothing: a value that is not exactly a number is simply unequal. `Less` only
+            // stands for "unequal" here.
             _ if !is_ordered(operator) => match exact_number_of(right.1) {
                 None => return Ok(Some(Ordering::Less)),
                 other => other,
@@ -111,8 +113,8 @@ impl Check<'_> {
         self.warn_of_days(left.0, &own, right.0);
         self.warn_of_days(right.0, &other, left.0);
 
-        // Two times in different units would compare wrongly. A unit that is not certain is guessed from the number's
-        // size.
+        // Two times in different units, such as seconds and milliseconds, would compare wrongly. If a unit is not
+        // certain, `of_number` guesses the one in which the number would be a time of this century, if there is any.
         let numbers = [real_of(&own), real_of(&other)];
         let units = [left.0.unit.or(Unit::of_number(numbers[0])), right.0.unit.or(Unit::of_number(numbers[1]))];
         if let [Some(first), Some(second)] = units
@@ -120,8 +122,9 @@ impl Check<'_> {
         {
             let is_near = (numbers[0] / first.per_second() - numbers[1] / second.per_second()).abs() < NEAR_SECONDS;
             let are_fields = left.0.origin == Origin::Column && right.0.origin == Origin::Column;
-            // The side whose unit is only guessed is rejected. If both are guessed, they must be fields with nearly the
-            // same time.
+            // If `left` has a certain unit, `right` is rejected. If only `right` has one, `left` is rejected. Two
+            // guessed units are weak evidence, so they reject `left` only if both sides are columns with nearly the
+            // same time. `mismatch` builds the message, with the conversion to write.
             if left.0.unit.is_some() {
                 self.reject_as_null(right.0, right.1, || second.mismatch(&right.0.written, first, &left.0.written))?;
                 return Ok(None);
@@ -166,7 +169,7 @@ impl Check<'_> {
                 _ => not_a_number(&text.0.written, &Need::Number, text.1),
             };
             match converted {
-                // An alert that has always fired for a large amount must go on doing so.
+                // A tolerant query uses the number instead of null, so that an alert on a large amount still fires.
                 Some(_) => {
                     self.reject(&side.places, value, "converts it, and takes null for text that is no number", message)?
                 }
@@ -227,8 +230,8 @@ pub(super) fn time_in(unit: Option<Unit>, (side, value): (&Side, ValueRef<'_>)) 
     Some(if nanos % unit_nanos == 0 { Value::Integer(whole) } else { Value::Real(whole as f64 + 0.5) })
 }
 
-/// What would be said against columns with these values.
-/// It is the analysis's message for such a comparison, or `None` if that is sound.
+/// The message that the analysis of the query would have for a comparison of columns with these values, or `None` if
+/// such a comparison is sound.
 fn objection(left: (&Side, ValueRef<'_>), operator: &'static str, right: (&Side, ValueRef<'_>)) -> Option<String> {
     let operand = |(side, value): (&Side, ValueRef<'_>)| {
         let is_number = matches!(value, ValueRef::Integer(_) | ValueRef::Real(_));

@@ -29,7 +29,8 @@ impl Place {
     /// The statement that finds the partition and the offset of a record with `:value` here. A guard cannot know its
     /// record, because SQLite may have sorted or joined the rows since it has read them.
     ///
-    /// It reads no more than the `scanned` parts of the table, which may be a small part of the topic.
+    /// `scanned` has the ranges of partitions, offsets and timestamps that each of the query's scans was limited to.
+    /// The statement reads only the ranges that enclose them, which may be a small part of the topic.
     pub(crate) fn search(&self, scanned: &[Bounds]) -> String {
         let Place { from, expression, .. } = self;
         let alias = quoted(&self.alias);

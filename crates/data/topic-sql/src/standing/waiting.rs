@@ -1,4 +1,7 @@
 //! Decides when a step may run: after its delay, the producers' backlog of an outage, and open transactions.
+//!
+//! A standing query runs once for each step, a period of time that ends at `end_ms`. A step is due when the schedule's
+//! delay has passed after that end. `topics` has the topics that the query follows step by step.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +19,15 @@ const TRANSACTION_POLL: Duration = Duration::from_millis(100);
 /// After an outage, producers may take this long to reconnect. It is librdkafka's `reconnect.backoff.max.ms`.
 const RECONNECT_MS: i64 = 10_000;
 
-/// The query also waits for this much of its delay, so that it runs after another query whose rows it reads.
+/// After an outage, the query waits for its delay once more, but at most this long. So it runs after another query
+/// whose rows it reads.
 const MAX_REPEATED_DELAY_MS: i64 = 15_000;
 
 /// Producers have given up older records. It is librdkafka's `message.timeout.ms`.
 const BACKLOG_MS: i64 = 300_000;
 
 impl Standing<'_> {
-    /// Waits until the step is due, and then looks up the end offsets, unless they are that recent.
+    /// Waits until the step is due, and then looks up the end offsets, unless they were looked up since it became due.
     pub(super) fn wait_for(&mut self, end_ms: i64) -> Result<()> {
         let session = self.session;
         let due_ms = end_ms + self.schedule.delay_ms;
@@ -45,6 +49,7 @@ impl Standing<'_> {
         // A restart that comes late, or a slow lookup, shows that an outage has just ended. `wait_for_backlog` then
         // gives the producers time to deliver what they have buffered.
         let is_resuming = std::mem::take(&mut self.is_resuming);
+        // `outage` has the warning of an outage, until a step has run again.
         let has_missed_step = is_resuming && (self.outage.is_some() || now_ms - due_ms >= OUTAGE_MS);
         if has_missed_step || now_ms - start_ms >= OUTAGE_MS {
             self.recovered_ms = Some(now_ms);
@@ -80,8 +85,9 @@ impl Standing<'_> {
         Ok(true)
     }
 
-    /// Returns false if the step can run. Otherwise it waits a moment, and looks up the offsets again. Without the records
-    /// of an open transaction, a join would miss them, and a query would report silence.
+    /// Returns false if no open transaction in the query's `tables` holds back the step. Otherwise it waits a moment,
+    /// looks up the offsets again, and returns true. Without the records of such a transaction, a join would miss them,
+    /// and a query would take their period for one without records.
     pub(super) fn wait_for_transactions(&mut self, tables: &[Arc<Table>], end_ms: i64) -> Result<bool> {
         let session = self.session;
         let now_ms = session.clock.now_ms();
@@ -92,6 +98,7 @@ impl Standing<'_> {
             let warning =
                 format!("the query waits for an open transaction in {name}; `vltava transactions list` shows it");
             let Some(since_ms) = self.held_back_since_ms(table, end_ms) else {
+                // This withdraws the warning, if it was reported. `warn_of_wait` reports it only once until then.
                 session.resolve(warning)?;
                 continue;
             };
@@ -105,10 +112,12 @@ impl Standing<'_> {
             return Ok(false);
         }
 
-        // A report without a window tells the caller that the step is held back.
+        // `report` sends the caller the position from which the query would resume. Its window is `None` because no
+        // step has run.
         if is_long {
             self.report(tables, None)?;
         }
+        // Most transactions end soon, so the first polls are frequent. `POLL` is one second.
         session.sleep(if is_long { POLL } else { TRANSACTION_POLL })?;
         let times = self.times();
         for followed in self.topics.values_mut().filter(|followed| followed.is_held_back(end_ms, times)) {
@@ -121,7 +130,8 @@ impl Standing<'_> {
     pub(super) fn held_back_since_ms(&self, table: &Table, end_ms: i64) -> Option<i64> {
         match self.topics.get(&table.name) {
             Some(followed) => followed.is_held_back(end_ms, self.times()).then_some(followed.seen_at_ms),
-            // Only an `@latest` table is not among `topics`. It tracks its transactions itself.
+            // Only an `@latest` table, which has the last value of each key, is not among `topics`. It tracks its
+            // transactions itself.
             None => table.held_back_since_ms(),
         }
     }

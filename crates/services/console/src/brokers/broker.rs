@@ -61,13 +61,14 @@ async fn load(context: &Context, edited: &str, mut form: Form) -> Result<Page, E
     let mut conditions = health::conditions::union(listings).conditions;
     // A condition belongs to the node that it is about, or else to the one that has reported it.
     conditions.retain(|condition| condition.subject.node.or(condition.reporting_node) == Some(id));
-    // This page does not read the KRaft quorum.
+    // `None` stands for the description of the KRaft quorum, which this page does not read.
     let node = nodes::list(&survey, None).into_iter().find(|node| node.id == id);
     let node = node.ok_or_else(|| Error::not_found(format!("The cluster has no broker {id}.")))?;
 
     let mut entries = Vec::new();
     if node.is_running() {
         let options = DescribeConfigs { documentation: true, ..DescribeConfigs::default() };
+        // `only` takes the single result of a call about one resource.
         let described = only(context.admin().describe_configs([ConfigResource::broker(id)], options).await);
         // If the read fails, the page appears with a notice and without the entries.
         entries.extend(context.partial("The configuration", described).into_iter().flatten().map(Entry::new));
@@ -82,12 +83,16 @@ async fn load(context: &Context, edited: &str, mut form: Form) -> Result<Page, E
         form = form.or("value", entry.value.as_deref().unwrap_or_default()).or("scope", scope);
     }
 
+    // The listing handles the search text and the pages of the table. It has no default sort column, because the order
+    // is fixed below. Its link is the base of its own links, which must keep both filters.
     let mut listing = Listing::new(context, "");
     let only_dynamic = context.query("dynamic") == "true";
     listing.link =
         Link::to(format!("brokers/{id}")).with("q", &listing.search).with("dynamic", context.query("dynamic"));
+    // The filter "only dynamic" keeps every key that can be changed at run time, whether or not it is set.
     entries.retain(|entry| listing.matches(&entry.key) && !(only_dynamic && entry.is_read_only));
-    // The dynamic values come first, and the defaults last.
+    // The values that were set dynamically come first, and the defaults last. `shared_sort_by_key` is a stable sort
+    // like `sort_by_key`, with less generated code.
     entries.shared_sort_by_key(|entry| (!entry.is_set_dynamically, entry.source == "Default"));
 
     let reported =
@@ -132,11 +137,12 @@ pub(super) async fn change(context: Context) -> Outcome {
     let (change, done) = match form.is_checked("reset") {
         true => (ConfigChange::delete(&key), format!("Removed the dynamic value of {key} for {scope_name}.")),
         false => (
+            // `plain` converts a size or a duration with a unit to a number in the key's own unit.
             ConfigChange::set(&key, config::units::plain(&key, form.raw("value"))),
             format!("Changed {key} for {scope_name}."),
         ),
     };
-    // The form does not show a secret, so an untouched one would erase it.
+    // The form leaves a secret's field empty, so submitting it untouched would erase the secret.
     if form.is_checked("secret") && !form.is_checked("reset") {
         form.required("value");
     }

@@ -58,7 +58,8 @@ fn status_request() -> DescribeActivityRequest {
     DescribeActivityRequest { include_status: true, ..DescribeActivityRequest::default() }
 }
 
-/// The page of all brokers, with their load, the busiest partitions and the balancer's status.
+/// The page of all brokers, with their load, the busiest partitions and the status of the balancer, the part of the
+/// active controller that moves replicas by itself.
 async fn list(context: Context) -> Outcome {
     // A survey sends one request to all brokers. The page gets a notice for each that has not responded.
     let survey = Survey::take(&context, &status_request()).await?;
@@ -66,7 +67,9 @@ async fn list(context: Context) -> Outcome {
     let responding: Vec<i32> = survey.responses().map(|(id, _)| id).collect();
     let loads = activity::load::read(&context.admin(), &responding, BUSIEST_PARTITIONS).await;
 
-    // This page does not read the KRaft quorum. Each pair of rates is the bytes in and the bytes out per second.
+    // `None` stands for the KRaft quorum, which this page does not read. Each pair of rates is the bytes in and the
+    // bytes out per second, and `bytes` is the size of the replicas. A broker that has not reported its load has none
+    // of these values.
     let brokers = nodes::list(&survey, None).into_iter().map(|node| {
         let load = loads.brokers.get(&node.id);
         let [bytes_in_per_sec, bytes_out_per_sec] = [0, 1].map(|index| load.map(|load| load.rates[index].into()));
@@ -80,7 +83,8 @@ async fn list(context: Context) -> Outcome {
         bytes_out_per_sec: partition.rates[1].into(),
         bytes: partition.bytes,
     });
-    // One broker has nothing to balance.
+    // One broker has nothing to balance. The status is also `None` if the cluster has no balancer, or if the user lacks
+    // Describe on the cluster.
     let has_peers = survey.cluster.nodes.len() > 1;
     let balancer = if has_peers { reassignment::balancer::status(&context.admin()).await? } else { None };
     context.page("Brokers", &List { brokers: brokers.collect(), busiest: busiest.collect(), balancer })

@@ -49,15 +49,20 @@ impl Goal {
         if let Goal::Factor(topic, _) = self { Some(topic) } else { None }
     }
 
-    /// The moves, and what the operator should know. An error among the findings rejects the plan.
+    /// The moves, and what the operator should know. A move is the reassignment of one partition, and a finding is a
+    /// problem with its cause and remedy. An error among the findings rejects the plan, whereas `Err` means that the
+    /// goal's broker or topic does not exist. `placement` says where replicas may go.
     pub(super) fn plan(&self, snapshot: &Snapshot, placement: &Placement) -> Result<(Vec<Move>, Vec<Finding>), Error> {
+        // The planner sees the cluster as it will be when the reassignments in progress are complete.
         let (brokers, mut partitions) = planner_input(snapshot, placement);
-        // A run would wait for ever for a reassignment that adds a replica on a broker that is down.
+        // The moves start after the reassignments in progress. One that adds a replica on a broker that is down cannot
+        // finish, so `stuck` reports it as an error. A cancellation, which ends it, does not return this finding.
         let mut findings = Vec::from_iter(stuck(snapshot));
         let planned = match self {
             Goal::Cancel => {
-                // A cancellation is shown as the reverse of each move. Only the page's own finding reports the spared
-                // ones, so the text for the command line is dropped.
+                // A cancellation is shown as the reverse of each move. `spare_leaderless` removes the moves of
+                // partitions without a leader, and returns `Some` if there were any. Its text is for the command line,
+                // so the page has its own finding.
                 let back =
                     in_progress(snapshot).into_iter().map(|moving| Move { from: moving.to, to: moving.from, ..moving });
                 let mut moves = Vec::from_iter(back);
@@ -72,9 +77,13 @@ impl Goal {
                 return Ok((moves, spared.into_iter().chain(snapshot.incompleteness(Severity::Warning)).collect()));
             }
             Goal::Rebalance => {
-                // The ACLs may hide partitions from the user. A rebalance can do without them.
+                // `incompleteness` reports the partitions that the ACLs hide from the user. A rebalance can do without
+                // them.
                 findings.extend(snapshot.incompleteness(Severity::Warning));
+                // `skip_offline` removes the partitions without a leader from `partitions`, and names them in its
+                // finding.
                 findings.extend(skip_offline(snapshot, plan::Goal::Rebalance, &mut partitions));
+                // This warns if running brokers stay empty because the balancer drains them.
                 findings.extend(drained(snapshot));
                 plan::plan(&brokers, &partitions, plan::Goal::Rebalance)
             }
@@ -91,7 +100,7 @@ impl Goal {
                 plan::change_factor(&brokers, &partitions, *factor)
             }
         };
-        // The planner's obstacles become findings, and leave the plan without moves.
+        // If the planner fails, `explain` turns its error into findings, and the plan has no moves.
         let moves = planned.map_err(|error| findings.extend(explain(error, &brokers, fmt::bytes))).unwrap_or_default();
         findings.extend(check(snapshot, &moves));
         Ok((moves, findings))
@@ -101,8 +110,8 @@ impl Goal {
 /// What makes these moves unsafe now. They may come from an older snapshot.
 pub(super) fn check(snapshot: &Snapshot, moves: &[Move]) -> Vec<Finding> {
     let partitions: BTreeMap<_, _> = snapshot.partitions.iter().map(|partition| (&partition.key, partition)).collect();
-    // This selects the partitions whose move meets a condition, given their present state. A finding without any
-    // partition is `None`.
+    // This selects the partitions whose move meets a condition, given their present state. `affecting` returns `None`
+    // if it gets no partition. A partition's `target` is its replicas after any reassignment in progress.
     let select = |condition: &dyn Fn(&Move, &Partition) -> bool| -> Vec<_> {
         let selected = moves
             .iter()

@@ -1,4 +1,8 @@
 //! The preview of a plan, and its start. Plans depend on sizes, which change, so the previewed moves are kept and run.
+//!
+//! A *plan* is the list of partition moves for a `Goal`: a rebalance, the drain of a broker, a new replication factor,
+//! or the cancellation of the reassignments in progress. A *run* executes a plan in the background of this node. The
+//! *balancer* is the active controller's own mechanism that moves replicas.
 
 use std::collections::VecDeque;
 
@@ -17,7 +21,7 @@ use crate::findings::{Findings, STYLE};
 use crate::frame::{Context, Error, Form, Link, Listing, Outcome, fmt, url};
 use crate::topics::only;
 
-/// The fields that select a plan. The first three are those of the goal, besides the factor.
+/// The fields that select a plan. The first four give the goal, and the last two the placement.
 const FIELDS: [&str; 6] = ["goal", "broker", "topic", "factor", "exclude", "ignore_racks"];
 const MAX_PREVIEWS: usize = 32;
 const MAX_PREVIEWS_PER_USER: usize = 8;
@@ -95,6 +99,8 @@ impl Page {
     /// Builds the page. If the plan can start, this also keeps its moves under the page's random id, for `start`.
     fn new(context: &Context, goal: Goal, (snapshot, moves, findings): Planned, form: Form) -> Page {
         let resumed = in_progress(&snapshot);
+        // The list has no default sort column. Its links to further pages repeat the fields, so that they show the same
+        // kind of plan.
         let mut listing = Listing::new(context, "");
         listing.link = FIELDS.iter().fold(Link::to("move-replicas"), |link, field| link.with(field, form.get(field)));
         let loads = loads(&snapshot, &targets(&resumed, &moves)).into_iter().map(|(broker, both)| Load {
@@ -186,6 +192,7 @@ pub(super) async fn start(context: Context) -> Outcome {
     let mut form = context.form();
     let runs = context.shared::<Runs>();
     let goal = Goal::read(&form)?;
+    // The field is in MiB per second. `rate` is `None` if it is empty, and an invalid value is an error of the form.
     let rate = form.number::<std::num::NonZeroU32>("throttle").map(|mebibytes| u64::from(mebibytes.get()) << 20);
 
     // A preview does not count if another run has started since, because the user has not seen that one.
@@ -218,10 +225,12 @@ pub(super) async fn start(context: Context) -> Outcome {
         reassignment::balancer::status_for_drain(&context.admin()).await?;
     }
 
-    // The plan is made again for its findings. Only a cancellation also takes the new moves.
+    // The plan is made again for its findings, which are the problems of the cluster as it is now. Only a cancellation
+    // also takes the new moves, so that it covers what is in progress now.
     let parts = Parts { disks: true, broker_configs: true, reassignments: true };
     let snapshot = Snapshot::read(&context.admin(), parts, STYLE).await?;
     let (snapshot, current, mut findings) = make_plan(&goal, snapshot, &mut form).await?;
+    // These are the final replicas of the previewed moves alone, without the reassignments in progress.
     let shown = targets(&[], &moves);
     match goal {
         // Unseen moves outdate the preview, unless this node's run has started them. That run starts new moves
@@ -231,6 +240,8 @@ pub(super) async fn start(context: Context) -> Outcome {
         }
         Goal::Cancel => moves = current,
         _ => {
+            // `check` finds what makes the previewed moves unsafe now. `conflict` is a rate that an administrator has
+            // set on a broker, which this run would overwrite.
             findings.extend(plan::check(&snapshot, &moves).into_iter().chain(Throttle::new(&snapshot, rate).conflict()))
         }
     }
@@ -242,6 +253,8 @@ pub(super) async fn start(context: Context) -> Outcome {
         return preview(&context, goal, form).await;
     }
 
+    // A run may leave a drain to the balancer. That would ignore the user's choice of brokers and racks, so with
+    // `has_placement` the run moves the replicas itself.
     let has_placement = !form.get("exclude").is_empty() || form.is_checked("ignore_racks");
     runs.start(&context, Job { goal, snapshot, moves, rate, has_placement })?;
     context.redirect("operations/reassignments", "")

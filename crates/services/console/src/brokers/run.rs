@@ -1,6 +1,7 @@
 //! Runs one plan at a time on a thread of its own, with the credentials of the user who has started it.
 //!
-//! The *balancer* runs in the active controller. It can perform a drain by itself, and keeps a drained broker empty.
+//! A *drain* moves all replicas off a broker. The *balancer* is the part of the active controller that moves replicas
+//! automatically. It can perform a drain by itself, and keeps a drained broker empty.
 
 use std::sync::Arc;
 
@@ -39,7 +40,9 @@ pub(crate) struct Status {
     pub(crate) state: &'static str,
     /// Each pair is the finished part and the total.
     pub(crate) moves: (usize, usize),
+    /// The copied bytes.
     pub(crate) bytes: (u64, u64),
+    /// Moves and bytes in one measure, for the progress bar.
     pub(crate) work: (u64, u64),
     /// The cause of a failure, or the latest warning.
     pub(crate) problem: Option<String>,
@@ -119,18 +122,21 @@ impl Runs {
 }
 
 impl Job {
-    /// Performs the cancellation or the moves. A drain is left to the balancer if that would do the same.
+    /// Performs the cancellation or the moves. A drain is left to the balancer if that would do the same. `snapshot` is
+    /// the state of the cluster from which the moves were planned, and `runs` receives the progress and the warnings.
     async fn execute(mut self, admin: &Admin, runs: &Runs) -> Result<(), run::Error> {
+        // The throttle limits the replication for the moves to `rate` bytes per second, through the cluster's configs.
         let mut throttle = Throttle::new(&self.snapshot, self.rate);
         if self.goal == Goal::Cancel {
             // The drains end first, or the balancer would start their moves again. If that fails, the other moves are
             // still cancelled, and the error is returned at the end.
             let ended = end_drains(admin, &self.snapshot).await;
+            // The warning says that some of the moves are the balancer's.
             if let Some(warning) = reassignment::balancer::warning_for_cancel(admin).await {
                 runs.warn(&warning);
             }
-            // The plan has omitted the moves of partitions without a leader already. This only finds out whether any
-            // exist.
+            // A cancellation deletes a move's new replicas, which may have the only records of a partition without a
+            // leader. `self.moves` omits such moves already, so this call only provides the warning if any exist.
             let spared = run::spare_leaderless(&self.snapshot, &mut run::in_progress(&self.snapshot));
             run::cancel(admin, &mut self.moves).await?;
             match spared {
@@ -141,17 +147,20 @@ impl Job {
             return Ok(ended?);
         }
 
-        // This is the broker that the balancer must keep empty after this run has drained it. An unlisted broker is not
-        // registered, and so gets no replicas anyway.
+        // `for_balancer` is the broker that the balancer must keep empty after this run has drained it. An unlisted
+        // broker is not registered, and so gets no replicas anyway. A balancer that is not working would perform no
+        // drain.
         let mut for_balancer = None;
         if let Goal::Drain(id) = self.goal
             && self.snapshot.brokers.get(&id).is_some_and(|broker| broker.liveness != Liveness::Unlisted)
             && let Some(balancer) =
                 Some(reassignment::balancer::status_for_drain(admin).await?).filter(|status| status.is_working())
         {
-            // The user has chosen nothing that the balancer would ignore, and the balancer continues the drain if
-            // this node stops.
+            // The balancer uses its own placement and rate. If the user has chosen no others, the balancer gets the
+            // whole drain, because it continues even if this node stops.
             if !self.has_placement && self.rate == Some(balancer.bytes_per_second) {
+                // The replicas must fit on the other brokers within the balancer's disk limit, or its drain would never
+                // end.
                 if let Some(finding) = reassignment::placement::too_full_for_balancer(&self.snapshot, &[id]) {
                     return Err(AdminError::Invalid(format!(
                         "{}: {}; {}",
@@ -171,6 +180,8 @@ impl Job {
             for_balancer = Some(id);
         }
 
+        // After the moves, a rebalance elects the preferred leaders of all partitions, and other goals only those of
+        // the moved ones.
         let elects_all_leaders = self.goal == Goal::Rebalance;
         run::execute(admin, runs, &mut throttle, &self.moves, MAX_MOVES, elects_all_leaders).await?;
         if let Some(id) = for_balancer {
@@ -180,12 +191,15 @@ impl Job {
 
         // A drain has succeeded only if no replica is left on the broker, so all topics are read again.
         let Goal::Drain(id) = self.goal else { return Ok(()) };
-        // A broker that is behind on the metadata may still show the old replicas of a moved partition.
+        // `moved` has the partitions of this run and of the reassignments that were in progress before it. A broker
+        // that is behind on the metadata may still show their old replicas, so they do not count.
         let moved = run::targets(&run::in_progress(&self.snapshot), &self.moves);
+        // `None` selects all topics, and `STYLE` formats errors and sizes for the console.
         let now = Snapshot::read_layout(admin, None, STYLE).await?;
         let offline = now.select(|partition| partition.replicas.contains(&id) && partition.leader.is_none());
         match &now.select(|partition| partition.replicas.contains(&id) && !moved.contains_key(&partition.key))[..] {
             [] => Ok(()),
+            // Only partitions without a leader are left.
             left if left == offline => Err(AdminError::Invalid(reassignment::placement::offline_text(left)).into()),
             added => Err(AdminError::Invalid(format!(
                 "broker {id} has received replicas since the preview: {}",

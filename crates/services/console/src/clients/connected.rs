@@ -76,6 +76,8 @@ struct Version {
 
 /// The page of the clients, filtered by `busy`, `throttled` and the search.
 pub(super) async fn list(context: Context) -> Outcome {
+    // The listing has the search, the sort column and the page number from the URL. The default column is the traffic,
+    // and `-` makes the order descending.
     let mut listing = Listing::new(&context, "-traffic");
     let only_busy = context.query("busy") == "true";
     let only_throttled = context.query("throttled") == "true";
@@ -83,12 +85,15 @@ pub(super) async fn list(context: Context) -> Outcome {
     let mut rows = read(&context).await?;
     rows.retain(|row| (!only_busy || row.bytes_per_second() > 0.0) && (!only_throttled || row.is_throttled));
     rows.retain(|row| listing.search.is_empty() || listing.matches(&row.text()));
-    // `page_of` reverses a descending list. Reversing it here too keeps equal rows in the order of their client ids.
+    // `sort` is stable and ascending, and `page_of` reverses the result for a descending list. Reversing the rows
+    // before the sort too keeps equal ones in the order of their client ids. The column `client` has no sort, so it
+    // needs only the one reversal.
     if listing.is_descending && listing.sort != "client" {
         rows.reverse();
     }
     sort(&mut rows, &listing.sort);
 
+    // The totals cover all rows that pass the filters, and `clients` has only those of the current page.
     let mut page = Connected {
         connections: rows.iter().map(|row| row.connections).sum(),
         principals: rows.iter().map(|row| &row.principal).collect::<BTreeSet<_>>().len(),
@@ -99,7 +104,7 @@ pub(super) async fn list(context: Context) -> Outcome {
         listing,
         pages: Pages::default(),
     };
-    // A topic is linked only if its page exists, so the shown ones are looked up.
+    // The name of a topic becomes a link only if the console has a page for it, so the shown names are looked up.
     let named = page.clients.iter().flat_map(Row::topic_lists).flat_map(|(_, topics)| topics.iter().take(SHOWN_TOPICS));
     page.pages = Pages::of_topics(&context, named.cloned().collect()).await;
     context.page("Clients", &page)
@@ -129,6 +134,7 @@ async fn read(context: &Context) -> Result<Vec<Row>, Error> {
     let request = history::request(DescribeActivityRequest::default(), &query);
     // A survey sends the request to all brokers. This one fails if none responds.
     let survey = Survey::require(context, &request, "clients").await?;
+    // Without Describe on the cluster, the brokers silently omit other users' clients, so the page gets a notice.
     activity::note_if_restricted(&context.admin(), clients::HIDDEN_CLIENTS).await;
     let clients::Clients { mut all, now_ms, .. } = clients_of(context, &survey);
 

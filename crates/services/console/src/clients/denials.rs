@@ -40,8 +40,11 @@ struct Denied {
 
 /// The page of the denials. Equal ones from several brokers share a row.
 pub(super) async fn list(context: Context) -> Outcome {
+    // A `Listing` has the search text, the sort column and the page from the request's query. The default order is by
+    // time, and `-` makes it descending.
     let mut listing = Listing::new(&context, "-time");
     let request = DescribeActivityRequest { include_denials: true, ..Default::default() };
+    // A survey sends the request to all brokers. This one fails if none responds.
     let survey = Survey::require(&context, &request, "denials").await?;
     // Each denial has its latest time and its total count.
     let mut combined: BTreeMap<Denied, (i64, i64)> = BTreeMap::new();
@@ -58,6 +61,7 @@ pub(super) async fn list(context: Context) -> Outcome {
         "count" => rows.shared_sort_by_key(|row| row.count),
         _ => rows.shared_sort_by_key(|row| row.at_ms),
     }
+    // `page_of` takes the rows in ascending order, reverses them if requested, and returns those of the current page.
     context.page("Denials", &Denials { denials: listing.page_of(rows), listing })
 }
 

@@ -53,10 +53,13 @@ impl Row {
 
 /// The page of the latest value of each series. The brokers apply the search.
 pub(super) async fn list(context: Context) -> Outcome {
+    // The listing has the request's search text, sort order and page. `client` is the default sort column.
     let mut listing = Listing::new(&context, "client");
     let filter = listing.search.as_str().into();
     let mut request = DescribeActivityRequest { filter, limit: MAX_SERIES_PER_BROKER, ..Default::default() };
     request.set_wants_client_metrics(true);
+    // This queries all brokers, and fails if none responds. The page has a notice about missing information, which
+    // names each broker that does not. `context.missing` adds a sentence to it.
     let survey = Survey::require(&context, &request, "client metrics").await?;
 
     let mut rows: Vec<Row> = Vec::new();
@@ -73,7 +76,8 @@ pub(super) async fn list(context: Context) -> Outcome {
         rows.extend(pushed.series);
     }
 
-    // A client that has moved to another broker is on both for a while. The later push counts.
+    // A client that has moved to another broker is on both for a while. The later push sorts first, so `dedup_by` keeps
+    // it. `shared_sort_by` is a stable sort like `sort_by`, with less generated code.
     rows.shared_sort_by(|a, b| (a.key(), Reverse(a.pushed_at_ms)).cmp(&(b.key(), Reverse(b.pushed_at_ms))));
     rows.dedup_by(|a, b| a.key() == b.key());
     match listing.sort.as_str() {
@@ -82,5 +86,6 @@ pub(super) async fn list(context: Context) -> Outcome {
         // The rows are ordered by client already.
         _ => {}
     }
+    // `page_of` reverses the rows for a descending sort, and keeps those of the current page.
     context.page("Client metrics", &Metrics { series: listing.page_of(rows), listing })
 }

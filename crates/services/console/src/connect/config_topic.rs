@@ -55,6 +55,7 @@ impl RecordMasker {
     /// Masks a record that [may have secrets](Self::may_have_secrets). Returns whether it has changed.
     pub(crate) async fn mask(&self, record: &mut ConsumerRecord) -> bool {
         let bytes = record.value.as_deref().filter(|bytes| bytes.len() <= MAX_VALUE_BYTES);
+        // The secrets cannot be found in a value that is too large or is not JSON, so all of it is hidden.
         let Some(stored) = bytes.and_then(|bytes| serde_json::from_slice::<Value>(bytes).ok()) else {
             record.value = Some(MASK.into());
             return true;
@@ -64,6 +65,8 @@ impl RecordMasker {
         if let Some(key) = masked.get_mut("key") {
             *key = MASK.into();
         }
+        // The record of a connector or a task has its configuration here. `masker.mask` replaces only the secrets in a
+        // value.
         if let Some(Value::Object(properties)) = masked.get_mut("properties") {
             let masker = self.masker(text(&stored["properties"][CLASS_KEY])).await;
             // Without the plug-in's masker, every value that is not public is hidden.
@@ -95,6 +98,7 @@ impl RecordMasker {
             .filter(|_| class.len() <= MAX_CLASS_BYTES && self.by_class.lock().len() < MAX_CLASSES)?;
         let name = class.clone();
         let lookup = self.runtime.spawn(async move {
+            // The request to the Connect worker has no query string and no body.
             let definitions = worker.call(Method::GET, &["connector-plugins", &name, "config"], "", None).await.ok()?;
             Some(Arc::new(Masker::new(definitions.as_array()?)))
         });

@@ -42,6 +42,7 @@ impl Plugin {
 }
 
 async fn plugins(worker: &Connect) -> Result<Vec<Plugin>, Error> {
+    // The last two arguments are the query string and the body.
     let listed = worker.call(Method::GET, &["connector-plugins"], "", None).await?;
     let plugin = |listed: &Value| Plugin { class: text(&listed["class"]), kind: text(&listed["type"]) };
     let mut plugins: Vec<Plugin> = items(&listed).iter().map(plugin).collect();
@@ -138,12 +139,15 @@ pub(super) async fn save(context: Context) -> Outcome {
     submit(&context, &worker, Some(name), stored).await
 }
 
-/// Validates the form, and stores the connector unless the user has only asked for the validation.
-/// `stored` is the present configuration. For a new connector, it has only the class.
+/// Validates the form, and stores the connector unless the user has only asked for the validation. `existing` is the
+/// connector's name, or `None` for a new one. `stored` is the present configuration. For a new connector, it has only
+/// the class.
 async fn submit(context: &Context, worker: &Connect, existing: Option<&str>, stored: Config) -> Outcome {
     let mut form = context.form();
     let drafts = context.of_session::<Drafts>();
+    // `required` rejects the field in the form if it is empty.
     let name = existing.map_or_else(|| form.required(NAME_KEY), str::to_owned);
+    // `invalid_lines` are the lines of the text area for further keys that are not `KEY=VALUE`.
     let (mut config, invalid_lines) = fields::read(&form);
     if config.len() > MAX_KEYS {
         return Err(Error::invalid(format!("A configuration may have at most {MAX_KEYS} keys.")));
@@ -153,10 +157,12 @@ async fn submit(context: &Context, worker: &Connect, existing: Option<&str>, sto
     if !invalid_lines.is_empty() {
         form.reject(EXTRA_FIELD, "Write each line as KEY=VALUE.");
     }
+    // The worker describes the keys of this configuration's plug-ins, from which the masker knows the secret ones.
     let definitions = Report::definitions(worker, &config).await?;
     let masker = definitions.masker();
-    // A mask stands for the typed secret if the draft has one, and otherwise for the stored one. The typed secrets are
-    // collected in between, so that the next draft has no stored secret.
+    // `unmask` replaces each mask for which its second argument has the secret: first from the draft, and then from the
+    // stored configuration. The typed secrets are collected in between, so that the next draft has no stored secret.
+    // `find` is `None` only if the form names a draft that the session has dropped.
     match drafts.find(form.get("draft")) {
         Some(typed) => _ = masker.unmask(&mut config, &typed),
         None => reject_masks(&mut form, &config),
@@ -172,18 +178,21 @@ async fn submit(context: &Context, worker: &Connect, existing: Option<&str>, sto
                 drafts.remove(form.get("draft"));
                 return context.redirect(link(&name), message);
             }
-            // Connect also responds with 409 during a rebalance, which is not the name's fault.
+            // `reject` puts an error beside one field, and `fail` on the whole form. Connect also responds with 409
+            // during a rebalance, which is not the name's fault.
             Err(error) if error.status == StatusCode::CONFLICT && error.message.contains("exists") => {
                 form.reject(NAME_KEY, error)
             }
             Err(error) => form.fail(error),
         }
     }
+    // The form is shown again. `keep` replaces its draft, and returns the new id.
     let draft = drafts.keep(form.get("draft"), typed_secrets);
     let is_validated = form.is_valid();
     let warnings = report.warnings();
     let page =
         Page { is_validated, warnings, draft, extra: invalid_lines, ..Page::new(existing, &config, &report, form) };
+    // `rejected` renders the same page with the status 422.
     if page.is_validated { context.page(&page.title(), &page) } else { context.rejected(&page.title(), &page) }
 }
 

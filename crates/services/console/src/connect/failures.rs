@@ -1,4 +1,5 @@
-//! Failed connectors, for the overview. Vltava's workers also raise conditions, but Apache Kafka's have only their status.
+//! Failed connectors, for the overview. Vltava's workers also raise conditions, the problems that the cluster's health
+//! reports, but Apache Kafka's have only their status.
 
 use conditions::table::services::CONNECTOR_FAILED;
 use conditions::{Active, Listing};
@@ -15,19 +16,21 @@ pub(crate) struct Failure {
 
 /// The failed connectors of all Connect clusters, each with the condition that a Vltava worker would raise for it.
 pub(crate) async fn failures(context: &Context) -> Vec<Failure> {
+    // A Connect cluster that cannot be read only adds a sentence to the page's notice about missing information.
     let connectors = super::all_connectors(context, |error| context.missing(format!("The connectors: {error}"))).await;
     let failures = connectors.iter().filter(|connector| connector.has_failed()).map(|connector| {
         let cause = connector.first_error().unwrap_or("the worker reports no error".to_owned());
         let condition = CONNECTOR_FAILED.because(cause).connector(&connector.name).with("url", &connector.worker_url);
         let group = connector.is_sink().then(|| connector.group.clone());
-        // The condition comes from no node, and the time at which it began is unknown.
+        // `describe` fills the templates of the problem and the remedy, such as with `url`. The reporter is "Connect",
+        // which has no node id, and 0 stands for the unknown start time.
         Failure { link: connector.link(), group, condition: condition.describe("Connect", None, 0) }
     });
     failures.collect()
 }
 
 impl Failure {
-    /// The findings for the connectors that have not raised an error themselves.
+    /// The findings for the failed connectors that have no condition of the same severity in `raised`.
     pub(crate) fn not_among(failures: &[Failure], raised: &[Finding]) -> Vec<Finding> {
         let raised = raised
             .iter()

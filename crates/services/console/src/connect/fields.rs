@@ -13,7 +13,7 @@ const VALUE_PREFIX: &str = "config.";
 const EMPTY_PREFIX: &str = "empty.";
 /// The field with further keys, as lines of `KEY=VALUE`.
 pub(super) const EXTRA_FIELD: &str = "extra";
-/// Keys with one of these in their names usually have values of several lines.
+/// Keys whose names end with one of these usually have values of several lines.
 const MULTI_LINE_NAMES: [&str; 6] = ["pem", "certificate", "keystore.key", "credentials.json", "query", "template"];
 
 const MAIN_SECTION: &str = "Settings";
@@ -94,10 +94,13 @@ impl Report {
 
     /// A field for each defined key, and one for each other key that has a value or an error.
     /// The fields are grouped into sections, of which the plug-in's main settings come first.
+    /// `config` has the values to show, and `form` has the errors of its last submission.
     pub(super) fn sections(&self, config: &Config, form: &Form) -> Vec<Section> {
         let masker = self.masker();
+        // An entry without a definition is for a key that the plug-in does not define.
         let defined = self.entries().iter().filter(|entry| entry["definition"].is_object());
         let mut fields: Vec<(String, Field)> = defined.map(Field::defined).collect();
+        // A key may have an error without being defined or set. It needs a field too, or its error would not be shown.
         let rejected = self.errors().map(|(key, _)| key).filter(|key| form.error(&field_of(key)).is_some());
         for key in config.keys().cloned().chain(rejected) {
             if fields.iter().all(|(_, field)| field.key != key) {

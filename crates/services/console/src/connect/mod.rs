@@ -57,6 +57,8 @@ pub(crate) fn worker(context: &Context) -> Result<Connect, Error> {
 /// The connectors of every Connect cluster that responds. `report` gets the errors other than a missing permission.
 pub(crate) async fn all_connectors(context: &Context, report: impl Fn(Error)) -> Vec<Connector> {
     let clusters = context.all_connect_clusters().map_err(&report).unwrap_or_default();
+    // The arguments of `call` are the method, the path's segments, the query string and the body. The query makes the
+    // response include each connector's status and configuration.
     let lists =
         clusters.iter().map(|(_, worker)| worker.call(Method::GET, &["connectors"], "expand=status&expand=info", None));
     let lists = join_all(Vec::from_iter(lists)).await;
@@ -64,7 +66,7 @@ pub(crate) async fn all_connectors(context: &Context, report: impl Fn(Error)) ->
     for ((path, worker), list) in clusters.iter().zip(lists) {
         match list {
             Ok(list) => {
-                // `path` is that of the cluster's list of connectors, below which their own pages are.
+                // `path` is the console's page for this cluster, and `listed_at` links the connector below it.
                 connectors.extend(Connector::all_in(context, &list).map(|connector| connector.listed_at(path, worker)))
             }
             Err(error) if error.status == StatusCode::FORBIDDEN => {}

@@ -44,8 +44,9 @@ impl Masker {
 pub(super) struct Drafts(Mutex<VecDeque<(String, Config)>>);
 
 impl Drafts {
-    /// Returns the id for the form, which is empty without secrets. Secrets over the limit are not kept.
-    /// `previous` is the id of the draft that this one replaces.
+    /// Stores the secrets of a rejected form as a draft, so that they can replace the masks when the form is sent
+    /// again. Returns the draft's id for the form, which is empty without secrets. `previous` is the id of the draft
+    /// that this one replaces.
     pub(super) fn keep(&self, previous: &str, secrets: Config) -> String {
         self.remove(previous);
         if secrets.is_empty() {

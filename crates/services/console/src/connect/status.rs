@@ -48,25 +48,30 @@ struct Job {
     /// It has the condition `task-stalled`.
     #[serde(skip)]
     is_stalled: bool,
+    /// How often the worker has restarted it after a failure. This and the following fields are Vltava's additions to
+    /// the status.
     restart_count: Option<u64>,
     next_restart_ms: Option<i64>,
+    /// What the task reports about itself, by name. A `Config` is a map of strings.
     details: Config,
+    /// The task's warnings, which the worker lists among its details.
     warnings: Config,
 }
 
 impl Job {
-    /// Reads the status of a connector's instance or of a task from the worker's JSON.
-    /// `is_masked` hides the texts that can quote a record.
+    /// Reads the status of a connector's instance or of a task from the worker's JSON. `is_masked` means that the user
+    /// may not see some fields of the connector's records, so the texts that can quote a record are hidden.
     fn of(status: &Value, is_masked: bool) -> Job {
         let trace = status["trace"].as_str();
         let shown = |text: &str| if is_masked { MASKED_ERROR } else { text }.to_owned();
         let details = status["details"].as_object().into_iter().flatten().filter(|(name, _)| *name != "warnings");
         let details = details.filter_map(|(name, value)| match value {
-            // A sentence that the trace has too would appear twice.
+            // A sentence that the trace has too would appear twice. A text without a space is no sentence.
             Value::String(text) if text.contains(' ') && trace.is_some_and(|trace| trace.contains(text.as_str())) => {
                 None
             }
             Value::String(text) => Some((name.clone(), if is_masked { "[hidden]" } else { text }.to_owned())),
+            // A nested value can quote a record too. Numbers and booleans stay visible.
             Value::Array(_) | Value::Object(_) if is_masked => None,
             _ => Some((name.clone(), value.to_string())),
         });
@@ -171,8 +176,8 @@ impl Connector {
         self.link.clone()
     }
 
-    /// A standing query is a connector that runs an SQL statement at intervals.
-    /// The SQL page with the statement of a standing query, below the same Connect cluster as its own page.
+    /// The SQL page with the statement of a standing query, below the same Connect cluster as its own page. A standing
+    /// query is a connector that runs an SQL statement at intervals. `None` for any other connector.
     pub(crate) fn sql_link(&self) -> Option<String> {
         let (root, _) = self.link.rsplit_once("connect/")?;
         let link = Link::to("sql").with("connector", &self.name);
@@ -199,9 +204,8 @@ impl Connector {
         self.jobs().any(|job| job.state == FAILED)
     }
 
-    /// The state that pages show.
-    /// A running connector has the state of its tasks.
-    /// It is degraded if some of them do not run.
+    /// The state that pages show. A running connector is failed if all its tasks are, and degraded if some of them do
+    /// not run. It is stalled if a task is, and none has failed.
     pub(crate) fn label(&self) -> String {
         match self.tasks_in(FAILED) {
             0 if self.instance.state == "RUNNING" && self.tasks.iter().any(|task| task.is_stalled) => {

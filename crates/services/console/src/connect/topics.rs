@@ -15,6 +15,7 @@ const TOPIC_KEYS: [&str; 4] = ["topics", "topic", "kafka.topic", DEAD_LETTER_KEY
 /// The REST API returns the topics of one connector at a time.
 const MAX_LOOKUPS: usize = 256;
 const LOOKUPS_AT_ONCE: usize = 16;
+/// The limit on the size of a compiled `topics.regex`.
 const MAX_PATTERN_BYTES: usize = 256 << 10;
 
 /// The topics in a connector's configuration.
@@ -52,8 +53,9 @@ impl Configured {
     }
 }
 
-/// The names of the connectors that use a topic.
-/// `all` is the response to `GET /connectors?expand=info`.
+/// The names of the connectors that use a topic. `all` is the Connect worker's response to
+/// `GET /connectors?expand=info`. For a connector whose configuration does not name the topic, this requests the topics
+/// that the worker has seen it use. Failures and limits do not fail the search, but add a notice to the page.
 pub(super) async fn users(context: &Context, worker: &Connect, all: &Value, topic: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let mut others = Vec::new();
@@ -70,10 +72,12 @@ pub(super) async fn users(context: &Context, worker: &Connect, all: &Value, topi
     }
 
     for names in others.chunks(LOOKUPS_AT_ONCE) {
+        // Each lookup is `GET /connectors/NAME/topics`, whose response is `{"NAME": {"topics": [...]}}`.
         let lookups: Vec<_> = names.iter().map(|name| part(worker, name, "topics")).collect();
         let responses = join_all(lookups).await;
         let have_all_failed = responses.iter().all(Result::is_err);
         for (name, response) in names.iter().zip(responses) {
+            // `partial` turns an error into a notice on the page, and the search continues.
             let used = context.partial("The topics that connectors have used", response).unwrap_or_default();
             if items(&used[name]["topics"]).iter().any(|item| item == topic) {
                 found.insert(name.clone());

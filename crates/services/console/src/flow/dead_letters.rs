@@ -1,4 +1,5 @@
-//! Links each share group in the flow to its dead letter topic.
+//! Links each share group in the flow to its dead letter topic. The flow is the console's diagram of topics with their
+//! writers and readers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,8 @@ use crate::frame::Context;
 
 const TOPIC_KEY: &str = "errors.deadletterqueue.topic.name";
 
-/// Names the topic at the group, and shows the group as a writer of that topic.
+/// Sets the `dead_letter_topic` of each share group among the readers of `topics`, and shows the group as a writer of
+/// that topic. `topics` has the drawn topics by name.
 pub(super) async fn add_to(context: &Context, topics: &mut BTreeMap<String, Topic>) {
     let readers = topics.values().flat_map(|topic| &topic.readers);
     let groups: BTreeSet<String> =
@@ -29,6 +31,7 @@ pub(super) async fn add_to(context: &Context, topics: &mut BTreeMap<String, Topi
         }
         // The dead letter topic gets the writer only if it is among the drawn topics.
         if let Some(topic) = topics.get_mut(&name) {
+            // The link leads to the page of the group's dead letters, and `state` is the writer's label.
             let link = format!("{}/dead-letters", crate::groups::link(&group.name));
             let state = Some("dead letters".to_owned());
             topic.writers.insert(0, Peer { kind: SHARE_GROUP, name: group.name, link, state, ..Peer::default() });

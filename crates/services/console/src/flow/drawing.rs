@@ -1,4 +1,6 @@
-//! Lays the flow out in three columns. A writer or a reader of several topics is one box, with a row for each topic.
+//! Lays out the flow of records as an SVG drawing in three columns: writers, topics and readers.
+//!
+//! A writer or a reader of several topics is one box, with a row for each topic.
 //! A standing query both reads and writes. Its box stands among the readers, and an arrow leads back to its topic.
 //! A standing query is a connector that runs an SQL statement at intervals. All lengths are in pixels.
 
@@ -112,9 +114,11 @@ impl Drawing {
         readers.take_queries_from(&mut writers);
         let mut sides = [writers, readers];
 
+        // The top of the next topic's box. Like the first column, it starts one pixel from the edge.
         let mut y = 1;
         for (index, topic) in topics.iter().enumerate() {
-            // A topic starts level with the first of the boxes that it brings in.
+            // A writer's or a reader's box is placed with the topic of its first row. If a side gets such a box now,
+            // the topic moves down to that side's free space, so that the two start at the same height.
             let starts = sides.iter().filter(|side| side.peers.iter().any(|edges| edges[0].topic == index));
             y = starts.map(|side| side.bottom).fold(y, usize::max);
             for (side, x) in sides.iter_mut().zip([COLUMNS[0], COLUMNS[2]]) {
@@ -158,6 +162,7 @@ impl Row<'_> {
     /// `is_only` is set for the only row of a box, which need not name its topic.
     fn text(&self, topics: &[Topic], is_only: bool) -> String {
         let name = &topics[self.topic].name;
+        // The note has the peer's state, lag, rate and dead letter topic, and can be empty.
         let note = self.peer.note();
         let parts = match self.is_result {
             true => [format!("writes to {name}"), note],
@@ -177,6 +182,7 @@ struct Side<'a> {
     /// For each box its edges. The boxes are in the order of their first topics.
     peers: Vec<Vec<Row<'a>>>,
     boxes: Vec<Node>,
+    /// The y at which the column's free space starts.
     bottom: usize,
 }
 

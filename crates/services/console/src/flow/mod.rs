@@ -93,6 +93,7 @@ impl Peer {
     /// The text below the peer's name: its state, its lag, its rate and its dead letter topic, as far as it has them.
     fn note(&self) -> String {
         let records = self.records_per_second.map(|rate| format!("{} records/s", fmt::compact(rate)));
+        // A client that is idle, or whose rate is unknown, shows when it was last seen instead of a rate.
         let rate = recent::last_seen(self).or(self.bytes_per_second.map(fmt::byte_rate)).or(records);
         // The lag in time is shown only if it is above zero.
         let lag = self.lag.map(|lag| match lag.ms {
@@ -142,8 +143,10 @@ fn demo_link(_name: &str) -> Option<String> {
     None
 }
 
-/// The page of the flow. A first request to the brokers chooses the topics, and a second one finds their peers.
+/// The page of the flow. A first request to the brokers chooses the topics, and a second one finds their peers, which
+/// are their writers and readers. `context.missing` adds a sentence to the page's notice about missing information.
 async fn show(context: Context) -> Outcome {
+    // The listing has the user's search text. The page has no table, so the default sort column is empty.
     let listing = Listing::new(&context, "");
     let ranking = query(Selection { search: listing.search.clone(), limit: RANKED_ROWS, ..Selection::default() });
     let admin = context.admin();
@@ -154,7 +157,7 @@ async fn show(context: Context) -> Outcome {
     );
     // A user without the permission for mirrors sees the rest.
     let mirrors = mirrors.unwrap_or_default();
-    // The topics of connectors and mirrors are candidates even without traffic.
+    // The topics of connectors and mirrors are candidates even without traffic, if the search matches either name.
     let of_connectors = connectors
         .iter()
         .flat_map(|connector| connector.configured.names.iter().map(|topic| (&*connector.name, &**topic)));
@@ -185,9 +188,11 @@ async fn show(context: Context) -> Outcome {
         add_groups(&context, &mut topics, reports.lags(), &connectors)
     );
     Recent { uses, members, rates, connectors: &connectors }.add_to(&mut topics);
+    // This names each group's dead letter topic, and adds the group as a writer of that topic.
     dead_letters::add_to(&context, &mut topics).await;
 
-    // A connector without recent traffic is drawn from its configuration. It comes first, so that the limit keeps it.
+    // A connector without recent traffic is drawn from `configured.names`, the topics that its configuration names. It
+    // comes first, so that `MAX_PEERS` keeps it.
     for connector in &connectors {
         for topic in topics.values_mut().filter(|topic| connector.configured.names.contains(&topic.name)) {
             let peers = if connector.is_sink() { &mut topic.readers } else { &mut topic.writers };
@@ -210,7 +215,7 @@ async fn show(context: Context) -> Outcome {
             peers.truncate(MAX_PEERS);
         }
     }
-    // The topics without any peer come last.
+    // The topics without any peer come last. The sort is stable, so each part stays in the order of the names.
     topics.shared_sort_by_key(|topic| topic.writers.is_empty() && topic.readers.is_empty());
     let drawing = Drawing::of(&topics);
     let is_full = topics.len() == MAX_TOPICS;
@@ -334,6 +339,7 @@ fn add_mirror(topics: &mut BTreeMap<String, Topic>, mirror: &health::mirrors::Mi
         let mut lag = Lag::default();
         // A negative lag is unknown.
         lag.records = Some(mirrored.lag_records).filter(|records| *records >= 0);
+        // `lag_records` is the number that pages show.
         lag.lag_records = lag.records;
         lag.ms = Some(mirrored.lag_ms).filter(|ms| *ms >= 0);
         // While the mirror copies a topic, all of that topic's incoming bytes are the mirror's.

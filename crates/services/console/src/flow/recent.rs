@@ -1,4 +1,5 @@
-//! Adds what the brokers remember of each topic: its recent writers, and its readers without a group.
+//! Adds what the brokers remember of each topic: its recent writers, and its readers without a group. The flow is a
+//! diagram in which each of them is a box, a `Peer`.
 
 use std::collections::BTreeMap;
 
@@ -26,12 +27,15 @@ pub(super) struct Recent<'a> {
 }
 
 impl Recent<'_> {
-    /// Adds each recent writer, and each recent reader that is not drawn as a group, a connector or a mirror.
+    /// Adds each recent writer, and each recent reader that is not drawn as a group, a connector or another cluster's
+    /// mirror. `topics` are those that the diagram shows, and the uses of others are ignored.
     pub(super) fn add_to(&self, topics: &mut BTreeMap<String, Topic>) {
         for (name, usage) in &self.uses.topics {
             let Some(topic) = topics.get_mut(name) else { continue };
+            // A user is one client, with the times of its last write and its last read, if there were any.
             for user in &usage.users {
                 if let Some(at_ms) = user.last.written_ms {
+                    // A producer that belongs to a source connector is drawn as that connector.
                     let peer = Peer::of_writer(&user.client_id, &user.principal, self.connectors, link(name));
                     self.add(&mut topic.writers, peer, at_ms);
                 }
@@ -55,13 +59,13 @@ impl Recent<'_> {
         self.connectors.iter().find(|connector| connector.name == name)
     }
 
-    /// The box of a reader without a group, with its bytes read per second.
-    /// A source connector reads topics if it is a standing query.
-    /// That is a connector that runs an SQL statement at intervals.
+    /// The box of a reader without a group, with its bytes read per second. The reader can be a source connector, if
+    /// that is a standing query: one that runs an SQL statement at intervals.
     fn reader(&self, topic: &str, user: &User) -> Peer {
         let identity = [topic, &user.client_id, &user.principal, &user.host];
         let rates =
             self.rates.iter().filter(|rate| [&*rate.topic, &rate.client_id, &rate.principal, &rate.host] == identity);
+        // The second of a client's `rates` is the bytes that it fetches per second.
         let bytes_per_second = rates.map(|rate| f64::from(rate.rates[1])).reduce(|a, b| a + b);
         let client = || Peer::of_client("Reader", &user.client_id, &user.principal, link(topic));
         Peer { bytes_per_second, ..self.connector_of(user).map_or_else(client, Peer::of_connector) }

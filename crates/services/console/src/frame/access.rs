@@ -1,4 +1,4 @@
-//! Reports logins and reads of records to the cluster's history, with the user's own credentials.
+//! Reports logins and reads of records to the cluster's audit history, with the user's own credentials.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -28,6 +28,7 @@ pub(super) fn report_read(session: &Session, address: IpAddr, topic: &str, now_m
     if types::validate_topic_name(topic).is_err() {
         return;
     }
+    // `state` has one value of each type for the session.
     let reads = session.state.get::<Reads>();
     let mut reads = reads.0.lock();
     reads.retain(|_, at_ms| now_ms - *at_ms < READ_INTERVAL_MS);
@@ -42,7 +43,8 @@ pub(super) fn report_read(session: &Session, address: IpAddr, topic: &str, now_m
 }
 
 /// Sends the entry in the background.
-/// No page waits for the history. What it has not accepted goes to the log, and the next read is reported again.
+/// No page waits for the history. If the entry is not accepted, it is logged, and the topic's next read is reported
+/// again.
 fn report(session: &Session, address: IpAddr, change: Change) {
     let admin = session.admin.clone();
     let reads = session.state.get::<Reads>();

@@ -38,7 +38,9 @@ pub(super) fn directory() -> String {
     format!("assets/{}", *VERSION)
 }
 
-/// Another version gets today's file, so that pages work during a rolling upgrade. That response is not cached.
+/// Responds with a file. `version` is the hash in the request's path. A request for another hash gets this build's
+/// file, so that pages work during a rolling upgrade. That response must not be cached, because it is not the content
+/// that its URL names. With the right hash, the content never changes, so it is cached for a year.
 pub(super) fn serve(version: &str, file: &str) -> Response {
     let (kind, content) = match file {
         "console.css" => ("text/css; charset=utf-8", STYLE),

@@ -38,15 +38,17 @@ pub(super) struct Entry<'a> {
 }
 
 impl<'a> Entry<'a> {
-    /// Collects the fields to log. The result is `interrupted` until `finish` is called.
+    /// Collects the fields to log from the submitted `form`. `visit` is the head of the HTTP request. The result is
+    /// `interrupted` until `finish` is called.
     pub(super) fn new(visit: &'a Visit, user: &str, form: &Form) -> Entry<'a> {
         // `key` is logged only where it names a configuration key. Elsewhere it may be a record's key.
         let names = LOGGED_FIELDS.into_iter().chain(visit.link.path().ends_with("/config").then_some("key"));
-        // Check boxes, such as the operations of an ACL, are logged too. The excluded fields may have secrets or
-        // the content of records.
+        // Check boxes, such as the operations of an ACL, are logged too. The excluded fields may have secrets or the
+        // content of records, and `repeat` is the repetition of a password.
         let checked = form.fields().filter(|(name, value)| {
             *value == "true" && name.len() < MAX_VALUE_BYTES && !["key", "value", "password", "repeat"].contains(name)
         });
+        // `get` returns an empty value for a field that the form lacks.
         let fields = names
             .map(|name| (name, form.get(name)))
             .filter(|(_, value)| !value.is_empty())

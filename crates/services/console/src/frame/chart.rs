@@ -92,8 +92,7 @@ impl Chart {
         bottom..self.round_up(highest(values()))
     }
 
-    /// The top of an axis that reaches `highest`.
-    /// A round number in the chart's unit.
+    /// The top of an axis that reaches `highest`: a round number in the chart's unit.
     fn round_up(&self, highest: f64) -> f64 {
         // The unit's formatter shows whether it counts bytes. Those are rounded in multiples of KiB, MiB and so on.
         let is_binary = (self.unit)(1024.0).contains("KiB");
@@ -201,7 +200,8 @@ impl Shape {
         for run in points.split(Option::is_none) {
             let Some(Some((x, y))) = run.first() else { continue };
             let path: String = run.iter().flatten().map(|(x, y)| format!("L{x:.1} {y:.1}")).collect();
-            // Writing to a string cannot fail.
+            // In a path, `M` moves, `L` draws a line, `V` a vertical one, and `Z` closes the area. `h0` is a line of
+            // length 0, for a dot. Writing to a string cannot fail.
             let _ = write!(shape.line, "M{x:.1} {y:.1}{path}");
             let _ = write!(shape.area, "M{x:.1} {zero}{path}V{zero}Z");
             if run.len() == 1 {

@@ -37,8 +37,10 @@ pub struct ConsoleConfig {
     /// Where the console looks for a worker if it has no `connect_url`.
     pub(crate) default_connect_url: Option<String>,
     pub(crate) registry_url: Option<String>,
+    /// The URL of Vltava's table service.
     pub(crate) tables_url: Option<String>,
-    /// The `ssl.truststore.*` keys, for Connect and the registry. A certificate would be an identity of the console.
+    /// The `ssl.truststore.*` keys, for Connect and the registry. Key stores are left out, because a client certificate
+    /// would give the console an identity of its own.
     pub(crate) trust: Properties,
     /// The names and URLs of further Connect clusters.
     pub(crate) connect_clusters: Vec<(String, String)>,
@@ -46,7 +48,9 @@ pub struct ConsoleConfig {
     pub(super) clusters: Vec<(String, String)>,
     /// The topics that count as internal, besides Kafka's own.
     pub(crate) service_topics: Vec<String>,
+    /// The fields of records that are hidden from chosen principals.
     pub(crate) masking: MaskingRules,
+    /// The identity provider for single sign-on, if `oidc.issuer.url` is set.
     pub(super) oidc: Option<oidc::Settings>,
 }
 
@@ -124,6 +128,7 @@ fn read(keys: &Properties) -> Result<(ConsoleConfig, Vec<String>), ConfigError> 
         masking: MaskingRules::read(keys)?,
         oidc: oidc::Settings::read(keys)?,
     };
+    // The console connects with its users' credentials, which after single sign-on are their OAuth tokens.
     if config.oidc.is_some() && !matches!(&config.login, Login::Sasl(all) if all.contains(&Mechanism::OAuthBearer)) {
         return Err(ConfigError(
             "`oidc.issuer.url` needs a broker listener with the SASL mechanism OAUTHBEARER".into(),

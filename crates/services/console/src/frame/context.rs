@@ -60,7 +60,8 @@ impl Context {
         Context { visit, session, changing_admin: None, names, body, unknowns, appended: Mutex::default() }
     }
 
-    /// Gives a request that changes something its own client, which names the browser's address for the history.
+    /// Gives a request that changes something an admin client that names the browser's address to the brokers. Their
+    /// history of changes would otherwise have only the console's address.
     pub(super) fn for_change(self) -> Context {
         /// The client of the session's last change. Its connections are already authenticated.
         #[derive(Default)]
@@ -138,6 +139,8 @@ impl Context {
     /// For each Connect cluster, its name, the path of its list, and whether this request uses it.
     pub(crate) fn connect_clusters(&self) -> Vec<(String, String, bool)> {
         let config = self.config();
+        // `CONNECT_SCOPE` and a cluster's name form the root of the pages that use that cluster. `visit.root` is the
+        // root of this request.
         let default = config.connect_url.iter().map(|_| ("Default".to_owned(), config.prefix.clone()));
         let named = config
             .connect_clusters
@@ -290,6 +293,7 @@ impl Context {
 
     /// Like [`Self::redirect`], with warnings about what the user has typed.
     pub(crate) fn redirect_with(&self, link: impl Display, message: &str, doubts: &[String]) -> Outcome {
+        // A message that contains `layout::WARNING` is shown as a warning.
         let warnings: String = doubts.iter().map(|doubt| format!("{}{doubt}.", layout::WARNING)).collect();
         self.redirect(link, &format!("{message}{warnings}"))
     }

@@ -14,7 +14,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(8);
 /// A session ends if no broker has accepted its credentials for this long.
 const MAX_UNVERIFIED: Duration = Duration::from_secs(28);
 
-/// Returns the reason when the credentials are no longer known to be valid.
+/// Checks the credentials of a session, which are in `client`, at each interval. Returns the reason once they are no
+/// longer known to be valid.
 pub(super) async fn until_invalid(client: &ClientConfig) -> &'static str {
     loop {
         // A check that reaches no broker decides nothing, and is repeated until `MAX_UNVERIFIED` has passed.

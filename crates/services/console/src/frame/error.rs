@@ -58,7 +58,8 @@ impl Error {
         Error::new(status, message)
     }
 
-    /// An error of Connect or the registry. Their 401 does not mean that the cluster has rejected the session.
+    /// An error of Connect or the registry. Their 401 becomes 403, because it does not mean that the cluster has
+    /// rejected the session.
     pub(crate) fn of_service(status: u16, message: impl Into<String>) -> Error {
         let status = match status {
             401 => StatusCode::FORBIDDEN,

@@ -72,6 +72,7 @@ pub(crate) fn percent(number: impl Number) -> String {
 /// Milliseconds as `250 ms`, `1.5 s`, `4 min 23 s`, `3 h` or `7 days 2 h`.
 pub(crate) fn duration(millis: impl Number) -> String {
     show(millis.value(), |millis| {
+        // A value below 10 keeps up to two decimal places, and any other is rounded to a whole number.
         let short = |value: f64| three_digits(if value.abs() < 10.0 { value } else { value.round() });
         // Each limit is half of the smaller unit below 1 min, 1 h or 48 h, so that no rounded value reaches the next
         // form. `unit` is the smaller unit in milliseconds, and `per_large` is how many of it make the larger one.

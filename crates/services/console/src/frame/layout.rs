@@ -1,6 +1,7 @@
 //! The HTML around a page's content, and error pages.
 //!
-//! A *flash* is a message that one page shows once. A cookie carries it across the redirect after a change.
+//! A *flash* is a message that one page shows once. A cookie carries it across the redirect after a change. A `Visit`
+//! is the head of the request that is being served.
 
 use askama::Template;
 use axum::http::StatusCode;
@@ -40,11 +41,15 @@ impl Head {
 struct Layout<'a> {
     head: Head,
     sections: &'static [Section],
+    /// The names and URLs of the consoles of other Kafka clusters.
     clusters: &'a [(String, String)],
+    /// The name of the entry of `sections`, the navigation, that is marked as current.
     current: &'a str,
+    /// The requested URL.
     link: &'a Link,
-    /// The script cannot repeat a POST request.
+    /// Whether the page's script may refresh it. The script cannot repeat a POST request.
     refreshes: bool,
+    /// `None` without a session, or on a cluster without authentication.
     user: Option<&'a str>,
     is_read_only: bool,
     flash: Option<String>,

@@ -19,14 +19,17 @@ pub(crate) struct Listing {
     pub(crate) pages: usize,
     /// The rows on all pages.
     pub(crate) total: usize,
+    /// The link to the current view, from which the links to other pages and orders are derived.
     #[serde(skip)]
     pub(crate) link: Link,
+    /// The first 16 words of `search`, in lower case.
     #[serde(skip)]
     words: Vec<String>,
 }
 
 impl Listing {
-    /// `default_sort` is a column, with a leading `-` for descending order.
+    /// Reads the list's state from the request's query. `default_sort` is a column, with a leading `-` for descending
+    /// order. `pages` and `total` describe an empty list until `page_of` or `set_total` sets them.
     pub(crate) fn new(context: &Context, default_sort: &str) -> Listing {
         let search = context.query("q").to_owned();
         let sort = Some(context.query("sort")).filter(|sort| !sort.is_empty()).unwrap_or(default_sort);
@@ -74,6 +77,7 @@ impl Listing {
     /// The link of a column's heading. A second click reverses the order.
     pub(crate) fn sort_link(&self, column: &str, starts_descending: bool) -> Link {
         let is_descending = if self.sort == column { !self.is_descending } else { starts_descending };
+        // An empty value removes the parameter, so a new order starts on the first page.
         self.link.with("page", "").with("sort", format!("{}{column}", if is_descending { "-" } else { "" }))
     }
 

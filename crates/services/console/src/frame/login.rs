@@ -32,6 +32,7 @@ struct LoginPage {
 }
 
 /// The response to a request without a session.
+/// `is_refresh` is true if a page's script has sent the request on its timer.
 pub(super) fn required(visit: &Visit) -> Response {
     // A script cannot follow a redirect to the login page, and a console without a login has no such page.
     if visit.wants_json() || visit.is_refresh() || visit.shared.config.login == Login::None {
@@ -46,6 +47,7 @@ pub(super) fn required(visit: &Visit) -> Response {
 pub(super) fn show(visit: &Visit) -> Outcome {
     match visit.shared.config.login {
         Login::None => Ok(visit.redirect("")),
+        // `or` sets the initial value of a field.
         _ => render(visit, StatusCode::OK, Form::default().or("next", visit.query("next"))),
     }
 }
@@ -100,16 +102,18 @@ fn render(visit: &Visit, status: StatusCode, form: Form) -> Outcome {
     Ok((status, Html(page.render()?)).into_response())
 }
 
-/// Verifies the form's token, or else its user name and password.
-/// Returns the id of the new session.
+/// Verifies the form's token, or else its user name and password, and returns the id of the new session. `mechanisms`
+/// are the SASL mechanisms with which the console may authenticate.
 async fn log_in(visit: &Visit, mechanisms: &[Mechanism], form: &Form) -> Result<String, Error> {
     let shared = &visit.shared;
     let name = form.get("user");
+    // `get` trims a field, and `raw` returns it as it was typed.
     let password = form.raw("password");
     let token = form.get("token");
     // SASL/PLAIN separates its fields with NUL.
     let is_malformed = |text: &str, limit| text.is_empty() || text.len() > limit || text.contains('\0');
-    // Malformed input has no candidate, and is rejected like wrong credentials.
+    // A candidate is a client configuration with these credentials and one mechanism. Malformed input has none, and is
+    // rejected like wrong credentials.
     let candidates = match token {
         "" if is_malformed(name, MAX_USER_BYTES) || is_malformed(password, MAX_SECRET_BYTES) => Vec::new(),
         "" => with_password(&shared.config.client, mechanisms, name, password),
@@ -118,7 +122,8 @@ async fn log_in(visit: &Visit, mechanisms: &[Mechanism], form: &Form) -> Result<
     };
     let rejected = || Error::new(StatusCode::UNAUTHORIZED, "The cluster did not accept these credentials.");
     let name = candidates.first().ok_or_else(rejected)?.name.clone();
-    // The attempt counts as failed until `succeed` clears it.
+    // `begin` records the attempt under the browser's address and the name, and returns false at a limit on failures.
+    // The attempt counts as failed until `succeed` clears it, so that parallel ones count too.
     if !shared.attempts.begin(visit.address, &name, shared.clock.monotonic()) {
         return Err(Error::new(StatusCode::TOO_MANY_REQUESTS, "Too many logins have failed. Retry in a minute."));
     }
@@ -135,7 +140,8 @@ async fn log_in(visit: &Visit, mechanisms: &[Mechanism], form: &Form) -> Result<
     Err(rejected())
 }
 
-/// Returns the user with the principal, unless the cluster rejects the credentials.
+/// Logs in to the cluster as `user`, and fills in its principal if that is unknown. `None` if the credentials are
+/// rejected.
 pub(super) async fn verify(mut user: User) -> Result<Option<User>, Error> {
     if !is_accepted(&user.client).await? {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! What the frame reads from every request, and the cookies that it sets.
+//! What the frame, the code that all pages share, reads from every request, and the cookies that it sets.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -25,8 +25,10 @@ pub(super) struct Visit {
     pub(super) link: Link,
     /// The path that links are relative to, without a final slash.
     pub(super) root: String,
+    /// The URL of the Connect cluster that the request's pages use, if there is one.
     pub(super) connect_url: Option<String>,
     pub(super) is_get: bool,
+    /// The client's address, or 0.0.0.0 if the request did not come through the HTTP server.
     pub(super) address: IpAddr,
     /// The name of the navigation's current entry.
     pub(super) section: &'static str,
@@ -38,7 +40,9 @@ impl Visit {
     pub(super) fn new(shared: Arc<Shared>, section: &'static str, parts: &Parts) -> Visit {
         let path = parts.uri.path();
         let config = &shared.config;
-        // A path below a further Connect cluster has that as its root, and uses that cluster's workers.
+        // `config.prefix` is the path under which the console is served, and `connect_clusters` has the Connect
+        // clusters besides the default one. A path below `PREFIX/connect-clusters/NAME` has that as its root, and uses
+        // that cluster's workers. The slash must follow, so that a name does not match a longer one.
         let mut scopes = config
             .connect_clusters
             .iter()

@@ -27,11 +27,14 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 pub(crate) struct Shared {
     pub(crate) config: ConsoleConfig,
     pub(crate) sessions: Sessions,
+    /// The recent login attempts of each client address.
     pub(super) attempts: Attempts,
+    /// What the pages keep between requests: one value of each type.
     pub(super) state: State,
     /// The client for Connect and the table service.
     pub(super) http: OnceLock<Result<reqwest::Client, String>>,
     pub(super) clock: Clock,
+    /// Whether all listeners use HTTPS.
     pub(super) is_https: bool,
 }
 
@@ -181,8 +184,8 @@ async fn serve(shared: Arc<Shared>, section: &'static str, target: Target, reque
     response
 }
 
-/// Checks the request's origin, session and size, and runs its handler. A change is also logged, or rejected in
-/// read-only mode.
+/// Checks the request's origin, session and size, and runs its handler. `visit` is the parsed head of the request. A
+/// route that changes something is rejected in read-only mode, and is logged in either case.
 async fn dispatch(
     visit: &Visit,
     session: Option<Arc<Session>>,
@@ -193,6 +196,7 @@ async fn dispatch(
     check_source(visit)?;
     let Route { kind, handler, max_upload_bytes, .. } = match target {
         Target::Page(route) => route,
+        // These two are the start of a single sign-on with OpenID Connect, and the provider's redirect back.
         Target::SignOn => return oidc::start(visit).await.or_else(|error| login::failed(visit, error)),
         Target::SignOnCallback => return oidc::finish(visit).await.or_else(|error| login::failed(visit, error)),
         Target::Login if visit.is_get => return login::show(visit),
@@ -204,6 +208,7 @@ async fn dispatch(
 
     let config = &visit.shared.config;
     let session = match config.login {
+        // Without a login, all users share one session.
         Login::None => visit.shared.sessions.anonymous(&config.client)?,
         // `serve` turns this status into the redirect to the login page, so it needs no message.
         _ => session.ok_or_else(|| Error::new(StatusCode::UNAUTHORIZED, ""))?,
@@ -214,7 +219,8 @@ async fn dispatch(
     // `name_of` removes the `~` that marks names such as `..` in a path.
     let names = names.iter().map(|(key, value)| (key.to_owned(), url::name_of(value).to_owned())).collect();
 
-    // A form takes up to three bytes for each byte, and has some other fields, so four times the limit is allowed.
+    // Percent-encoding takes up to three bytes for each byte, and a form has other fields too, so four times the limit
+    // is allowed.
     let length = visit.header("content-length").parse().unwrap_or(usize::MAX);
     if let Some(limit) = max_upload_bytes.filter(|limit| length > 4 * limit) {
         let message = format!("An upload may have at most {}, and must state its length.", fmt::bytes(limit));
@@ -222,7 +228,7 @@ async fn dispatch(
     }
     let body = if visit.is_get { Body::default() } else { read(parts, body).await? };
 
-    // Without a configured worker, the console uses the one at the default URL if that belongs to this cluster.
+    // Without a configured Connect worker, the console uses the one at the default URL if that belongs to this cluster.
     let mut with_connect = visit.clone();
     if visit.connect_url.is_none() {
         with_connect.connect_url = services::discover_connect(&visit.shared, &session).await;
@@ -232,9 +238,12 @@ async fn dispatch(
         return handler(context).await;
     }
 
+    // `entry` becomes the audit log line at `finish`. It names the principal. For a token whose principal the brokers
+    // have not reported, it names the session's user, and without authentication nobody.
     let entry = audit::Entry::new(visit, context.principal().or(context.user()).unwrap_or_default(), &context.form());
     let outcome = match config.is_read_only {
         true => Err(Error::forbidden("This console is read-only (vltava.console.read.only). Nothing was changed.")),
+        // `for_change` selects a client that reports the browser's address to the cluster's history of changes.
         false => handler(context.for_change()).await,
     };
     entry.finish(&outcome);

@@ -33,6 +33,8 @@ pub(super) fn registry(config: &ConsoleConfig, session: &Session) -> Result<Opti
     let client = session.registry.get_or_init(|| {
         let mut options = ClientOptions::new(url);
         options.credentials = session.credentials.clone();
+        // `trust` has only the `ssl.truststore.*` keys, because a client certificate would be an identity of the
+        // console.
         options.ssl = config.trust.clone();
         options.timeout = REGISTRY_TIMEOUT.max(config.timeout);
         options.retries = 0;
@@ -94,7 +96,8 @@ impl RestClient {
         &self.urls[self.preferred.load(Ordering::Relaxed)]
     }
 
-    /// Sends a request. `segments` are not encoded yet, and `query` is encoded or empty. An empty response is `Null`.
+    /// Sends a request, and returns the response's JSON, or `Null` if it is empty. `segments` are the parts of the path
+    /// and are not encoded yet. `query` is encoded or empty. An error status is returned without trying another URL.
     pub(crate) async fn call(
         &self,
         method: Method,
@@ -125,7 +128,8 @@ impl RestClient {
                 Err(error) => error,
             };
             self.preferred.store((index + 1) % self.urls.len(), Ordering::Relaxed);
-            // A change that has reached a worker may have been applied, so only one that never connected is repeated.
+            // Any method but GET is a change, which may have been applied if it has reached the service. So it is
+            // repeated only if the connection could not be opened.
             let may_repeat = error.is_connect() || method == Method::GET;
             failures.push(format!("{url}: {}", http_client::Error::from(error)));
             if !may_repeat {

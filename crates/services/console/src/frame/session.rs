@@ -42,6 +42,7 @@ pub(super) struct Session {
     pub(super) admin: Admin,
     pub(super) registry: OnceLock<Result<formats::client::Client, formats::Error>>,
     pub(super) state: Arc<State>,
+    /// Cancelled when the session ends. Cancelling it ends the session.
     pub(super) ended: CancellationToken,
     last_used: Mutex<Duration>,
 }
@@ -65,6 +66,7 @@ pub(crate) struct Sessions {
     anonymous: OnceLock<Result<Arc<Session>, Error>>,
     idle_timeout: Duration,
     clock: Clock,
+    /// The parent of each session's `ended` token.
     pub(super) closed: CancellationToken,
 }
 
@@ -79,7 +81,7 @@ impl Sessions {
         self.anonymous.get_or_init(|| self.session(client.clone(), None)).clone()
     }
 
-    /// Starts a session and returns its id.
+    /// Starts a session and returns its id. It fails if the node has `MAX_SESSIONS` sessions.
     /// `address` is the browser's. With single sign-on, `renewal` gets a new token before the old one expires.
     pub(super) fn open(&self, user: User, address: IpAddr, mut renewal: Option<Renewal>) -> Result<String, Error> {
         let mut session = self.session(user.client.clone(), Some(&user))?;
@@ -129,6 +131,7 @@ impl Sessions {
                 };
 
                 lifetime = user.lifetime;
+                // A token for another principal must not continue this session.
                 let Some(renewed) = session.renewed(user) else { break };
                 session = Arc::new(renewed);
                 // Later requests must find the session with the new credentials.
@@ -177,7 +180,7 @@ impl Drop for Sessions {
 }
 
 impl Session {
-    /// The same session with a new token. `None` if the token has another principal.
+    /// The same session with a new token. `None` if the token has another principal, or if either side has no token.
     fn renewed(&self, user: User) -> Option<Session> {
         self.user.as_ref().filter(|name| **name == user.name && self.principal == user.principal)?;
         // Scans and plans in progress have clones of the token. Renewing it in place also reaches those.

@@ -57,7 +57,8 @@ impl Link {
 
 impl fmt::Display for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // With `./`, a browser never reads the path as a scheme or a host.
+        // A browser could read a path with a colon as a scheme, and one that starts with slashes as a host. The prefix
+        // `./` prevents both. It is omitted only if the path starts with a letter and has no colon.
         let is_plain =
             self.path.starts_with(|character: char| character.is_ascii_alphabetic()) && !self.path.contains(':');
         write!(f, "{}{}", if is_plain { "" } else { "./" }, self.path)?;

@@ -39,21 +39,21 @@ impl Behind {
     }
 }
 
-/// Those with the longest lag in time come first.
-/// Finds the groups in which a record has waited for a minute or longer.
+/// Finds the groups in which a record has waited for a minute or longer. Those with the longest lag in time come first.
 pub(crate) async fn find(context: &Context) -> Vec<Behind> {
     // Each coordinator reports up to `MAX_ROWS` rows, those that need attention most first.
     let reports =
         Reports::read(context, &ActivityQuery { lags: Some(history::first(MAX_ROWS)), ..ActivityQuery::default() })
             .await;
 
+    // This merges the rows of all brokers in that order, so the truncation below drops the least urgent groups.
     let mut candidates = reports.lags();
     let mut seen = BTreeSet::new();
     // A redrive, which sends a share group's dead letters back, keeps its progress as the offsets of a group. No
     // consumer follows those. With an empty id, `progress_group` returns the prefix of all such groups.
     let is_redrive = |id: &str| id.starts_with(&redrive::progress_group(""));
-    // This keeps the first row of each group with lag. `predates_assignment` marks a group that lacks only records from
-    // before it got their partition, and has no commit there.
+    // This keeps the first row of each group with lag, which `offsets` counts. `predates_assignment` marks a group that
+    // lacks only records from before it got their partition, and has no commit there.
     candidates.retain(|candidate| {
         candidate.offsets > 0
             && !candidate.predates_assignment
@@ -67,6 +67,8 @@ pub(crate) async fn find(context: &Context) -> Vec<Behind> {
 
     let listed: Vec<Listed<'_>> = candidates.iter().copied().map(Listed::from).collect();
     let measure = async {
+        // A position is a group's lag in one partition. `of_listed` counts it in records, with one entry for each
+        // group, and `add_time` adds the lag in time from the timestamps of unread records.
         let mut positions = lag::of_listed(context, &listed).await;
         lag::add_time(context, &mut positions).await;
         positions
@@ -82,6 +84,7 @@ pub(crate) async fn find(context: &Context) -> Vec<Behind> {
         let mut lag = Lag::of(&positions);
         // Without Read on the topic there are no timestamps, so the coordinator's own lag in time stands in.
         lag.ms = lag.ms.or(candidate.age_ms.filter(|_| lag.lag_records > Some(0)));
+        // A partition whose lag is unknown counts as unread.
         let unread = positions.iter().filter(|(_, position)| position.lag_records != Some(0));
         let topics = Vec::from_iter(BTreeSet::from_iter(unread.map(|(partition, _)| &*partition.topic)));
         // `some_of` names the first few, and counts the others.
@@ -94,6 +97,7 @@ pub(crate) async fn find(context: &Context) -> Vec<Behind> {
     if behind.len() == MAX_CANDIDATES {
         context.missing(format!("The overview examines {MAX_CANDIDATES} groups. More may be behind."));
     }
+    // This sorts as `sort_by_key` does, with less generated code.
     behind.shared_sort_by_key(|group| Reverse(group.lag.ms));
     behind
 }

@@ -1,4 +1,6 @@
 //! The dead letters of a share group, and the redrive that sends their records back.
+//!
+//! A dead letter stands for a record that the group has given up. A count is a dry run of a redrive.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,6 +42,7 @@ struct Page {
 impl Page {
     /// Reads the group's newest dead letters, and how far redrives have handled them.
     async fn load(context: &Context, form: Form, count: Option<String>) -> Result<Page, Error> {
+        // The head is the top of a group's page, here with the tab `dead-letters` selected.
         let group = Head::new(&describe(context).await?, "dead-letters");
         let admin = context.admin();
         let topic = redrive::dead_letter_topic(&admin, &group.id).await?;
@@ -110,6 +113,7 @@ pub(super) async fn submit(context: Context) -> Outcome {
         }
         form.fail(summary(&outcome, "were"));
     }
+    // The page is shown again with the form's errors, and has the status 422.
     context.rejected(&group.group_id, &Page::load(&context, form, None).await?)
 }
 
@@ -127,6 +131,7 @@ fn options(group: &str, form: &mut Form) -> Options {
     Options {
         group: group.to_owned(),
         count: Some(form.number("count").unwrap_or(MAX_RECORDS).min(MAX_RECORDS)),
+        // These apply if a letter's original record is gone: send the letter's own copy, or skip the letter.
         use_copies: form.is_checked("use_copies"),
         skip_missing: form.is_checked("skip_missing"),
         skip,
@@ -146,8 +151,10 @@ impl Drop for Registration {
     }
 }
 
-/// Runs a redrive with the user's clients. Fails with 409 if the group already has one, or the node has `MAX_RUNNING`.
+/// Runs a redrive or a count with the user's credentials. Fails with 409 if the group already has one, or the node has
+/// `MAX_RUNNING`.
 async fn run(context: &Context, options: Options) -> Result<Redriven, Error> {
+    // All requests to this console share one `Running`.
     let running = context.shared::<Running>();
     let is_registered = {
         let mut groups = running.0.lock();
@@ -161,6 +168,7 @@ async fn run(context: &Context, options: Options) -> Result<Redriven, Error> {
 
     let admin = context.admin();
     let mut producer = ProducerConfig::new(context.client_config());
+    // These limits are so high that the topic's own limit decides whether a record fits.
     producer.max_request_size = redrive::MAX_RECORD_BYTES;
     producer.buffer_memory = redrive::MAX_RECORD_BYTES;
     // In a task, so that a browser that leaves does not stop it between a send and the commit of its progress.
@@ -169,6 +177,7 @@ async fn run(context: &Context, options: Options) -> Result<Redriven, Error> {
         // The callback gets progress reports, which the page does not show.
         redrive::run(&admin, producer, &options, &mut |_| ()).await
     });
+    // The outer error is a panic or a cancellation of the task, and the inner one is that of the redrive.
     Ok(task.await.map_err(|error| Error::unavailable(format!("The redrive has ended early: {error}")))??)
 }
 

@@ -65,10 +65,13 @@ pub(super) async fn submit(context: Context) -> Outcome {
     context.rejected(&page.title(), &page)
 }
 
-/// Deletes the group's committed offsets in one topic, after the same confirmation.
+/// Deletes the group's committed offsets in one topic, if the user has confirmed it by typing the group's id. An error
+/// that the user can correct shows the form again.
 pub(super) async fn offsets(context: Context) -> Outcome {
     let page = Page::load(&context, Form::default()).await?;
     let mut form = context.form();
+    // The id is a parameter of the URL's path. `required`, `reject` and `confirm` record an error beside a field of the
+    // form, and `fail` records one for the whole form.
     let id = context.name("group");
     let topic = form.required("topic");
     let partitions: Vec<TopicPartition> =
@@ -77,6 +80,7 @@ pub(super) async fn offsets(context: Context) -> Outcome {
         form.reject("topic", "The group has no offsets in this topic.");
     } else if form.confirm(id) {
         let outcomes = context.admin().delete_group_offsets(id, partitions).await?;
+        // Each partition has its own result, and only the first error is reported.
         match outcomes.into_values().find_map(Result::err) {
             None => return context.redirect(super::link(id), &format!("Deleted the group's offsets in {topic}.")),
             Some(error) if error.code() == Some(ErrorCode::GroupSubscribedToTopic) => {

@@ -53,6 +53,7 @@ impl PartitionRow {
 /// groups.
 async fn positions_of(context: &Context, group: &GroupDescription) -> Vec<Positions> {
     let assigned = BTreeMap::from([(group.group_id.as_str(), lag::assignment(group))]);
+    // The flag selects a share group's start offsets instead of committed offsets.
     lag::in_records(context, &[(group.group_id.as_str(), group.kind == GroupKind::Share)], &assigned).await
 }
 
@@ -61,6 +62,7 @@ async fn positions_of(context: &Context, group: &GroupDescription) -> Vec<Positi
 pub(super) async fn offsets(context: Context) -> Outcome {
     let group = describe(&context).await?;
     let id = &group.group_id;
+    // A position has the group's offset and its lag in one partition. `add_time` adds the lag in milliseconds.
     let positions = async {
         let mut positions = positions_of(&context, &group).await;
         lag::add_time(&context, &mut positions).await;
@@ -71,6 +73,7 @@ pub(super) async fn offsets(context: Context) -> Outcome {
         (group.kind == GroupKind::Share).then_some(())?;
         redrive::dead_letter_topic(&context.admin(), id).await.ok()?
     };
+    // The graphs show the group's recorded history. The trend says whether its lag is growing, falling or steady.
     let (positions, dead_letter_topic, findings, graphs, mut trends) = tokio::join!(
         positions,
         dead_letter_topic,
@@ -79,7 +82,9 @@ pub(super) async fn offsets(context: Context) -> Outcome {
         Trend::of_groups(&context, vec![id.clone()]),
     );
 
-    // `Listing` has the search, the order and the page of the URL. The positions are in its default order, by topic.
+    // `Listing` has the search text, the sort column and direction, and the page number from the URL. The default
+    // column is "topic", by which the positions are already sorted. The rows are sorted in ascending order, and
+    // `page_of` reverses them if needed. `shared_sort_by_key` is `sort_by_key` with less generated code.
     let mut listing = Listing::new(&context, "topic");
     let mut rows: Vec<_> = positions.iter().filter(|(partition, _)| listing.matches(&partition.topic)).collect();
     match listing.sort.as_str() {
@@ -88,7 +93,8 @@ pub(super) async fn offsets(context: Context) -> Outcome {
         _ => {}
     }
 
-    // A partition's owner is the member that it is assigned to. Kafka reports a member's host with a leading slash.
+    // A partition's owner is the member that it is assigned to. A share group can have several, and the last one
+    // stays in the map. Kafka reports a member's host with a leading slash.
     let owners: BTreeMap<&TopicPartition, &GroupMember> = group
         .members
         .iter()
@@ -104,6 +110,7 @@ pub(super) async fn offsets(context: Context) -> Outcome {
     };
     let partitions = listing.page_of(rows).into_iter().map(row).collect();
 
+    // The total covers all partitions, whatever the search and the page.
     let lag = Lag::of(&positions);
     // A sum that lacks a partition can fall while the group gets further behind, so its trend shows only if it grows.
     let trend = trends.pop().unwrap_or_default().unless_partial(&lag);
@@ -139,7 +146,7 @@ struct MemberRow {
     host: String,
     epoch: Option<i32>,
     lag: Option<i64>,
-    /// With the sign of a bound.
+    /// The lag for display. It starts with `≥` if the sum lacks a partition.
     lag_text: String,
     /// One line for each topic, such as `orders: 0-3, 7`.
     assignment: Vec<String>,
@@ -249,6 +256,7 @@ async fn recent_rebalances(context: &Context, group: &GroupDescription) -> Optio
     let coordinator = group.coordinator?;
     let response = context.admin().describe_activity(&[coordinator], &request).await.remove(&coordinator)?;
     if response.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnsupportedVersion)) {
+        // `missing` adds the sentence to the page's notice about missing information.
         context.missing(format!("Broker {coordinator} does not report rebalances. Upgrade it to this Vltava version."));
         return None;
     }

@@ -44,12 +44,12 @@ impl Position {
         Some(self.start? - self.committed?).filter(|missed| *missed > 0 && !self.is_share)
     }
 
-    /// The offsets of a partition in which the group has no offset.
+    /// The number of offsets in the log, if the group has no committed offset in this partition.
     fn uncommitted(&self) -> Option<i64> {
         Some(self.end? - self.start?).filter(|_| self.committed.is_none())
     }
 
-    /// The same if they are no lag, because the partition has no owner either.
+    /// Like `uncommitted`, if those offsets count as no lag because the partition is assigned to no consumer either.
     pub(super) fn uncounted(&self) -> Option<i64> {
         self.uncommitted().filter(|offsets| *offsets > 0 && self.lag_records.is_none())
     }
@@ -67,8 +67,7 @@ impl Position {
         log.contains(&offset).then_some(offset)
     }
 
-    /// Nothing before this offset can be read any more.
-    /// This lowers the measured lag to the offsets from there on.
+    /// Lowers the measured lag to the offsets from `offset` on, because nothing before it can be read any more.
     pub(super) fn skip_to(&mut self, offset: i64) {
         self.set_measured(self.measured.zip(self.end).map(|(lag, end)| lag.at_most(offsets_behind(offset, end))));
     }
@@ -194,9 +193,9 @@ pub(crate) async fn of_listed(context: &Context, groups: &[Listed<'_>]) -> Vec<P
     in_records(context, &ids, &assigned.collect()).await
 }
 
-/// The positions of each group, with the lag in records. They cover all partitions of the topics in which the group has
-/// an offset or an assignment. Each id comes with whether it is a share group. The page of a topic gets only that topic's
-/// positions.
+/// The positions of each group in the order of `ids`, with the lag in records. They cover all partitions of the topics
+/// in which the group has an offset or an assignment. Each id comes with whether it is a share group, and `assigned`
+/// has the partitions of each group's members. A failed request leaves values unknown, and adds a notice to the page.
 pub(crate) async fn in_records(
     context: &Context,
     ids: &[(&str, bool)],
@@ -230,7 +229,8 @@ pub(crate) async fn in_records(
                 Position { committed: offset.start_offset, lag: offset.lag, is_share: true, ..Position::default() },
             );
         }
-        // The name is empty unless the request's path has a topic.
+        // The page of a topic shows only that topic's positions. `name` returns the topic in the request's path, and is
+        // empty on other pages.
         positions.retain(|key, _| ["", &*key.topic].contains(&context.name("topic")));
         positions
     };
@@ -286,6 +286,7 @@ async fn add_log_offsets(context: &Context, groups: &mut [Positions]) {
         }
 
         let log = position.start.zip(position.end);
+        // A partition with neither a committed offset nor an assigned consumer gets no measurement.
         let measured =
             log.and_then(|(start, end)| health::lag::Lag::new(position.committed, position.is_assigned, start..end));
         // A share group finishes records out of order, so the lag that its broker reports is an upper limit. A consumer

@@ -71,16 +71,18 @@ impl Row {
     }
 }
 
-/// The parameter `page` is the last id of the previous page.
 /// Shows one page of the groups, in the order of their ids or by lag. The order by lag has a single page.
+/// The parameter `page` is the last id of the previous page.
 pub(crate) async fn show(context: Context) -> Outcome {
-    // The list is also a tab of a topic, and then has only that topic's groups.
+    // The list is also a tab of a topic. `scope` then returns the topic in the URL's path, and `summaries::page` lists
+    // only its groups. A `Listing` has the query's search text and sort column, by default `id`.
     let topic = crate::topics::scope(&context).await?;
     let listing = Listing::new(&context, "id");
     let query = context.form();
     let is_by_lag = listing.sort == "lag";
     let after = Some(query.raw("page")).filter(|id| !id.is_empty() && !is_by_lag);
 
+    // `positions` has one entry for each group: its position and lag in each of its partitions.
     let (mut groups, mut positions, total, next) = if is_by_lag {
         let (groups, positions, total) = furthest_behind(&context, &listing.search).await?;
         (groups, positions, total, None)
@@ -94,14 +96,16 @@ pub(crate) async fn show(context: Context) -> Outcome {
         (found.groups, positions, found.total, next)
     };
 
+    // A trend says whether a group's lag is growing or falling. There is one for each group, in the same order.
     let trends = Trend::of_groups(&context, groups.iter().map(|group| group.id.clone()).collect());
+    // The last two calls fill in each group's number of members, and its lag in time.
     let (trends, (), ()) =
         tokio::join!(trends, summaries::count_members(&context, &mut groups), lag::add_time(&context, &mut positions));
     let row = |((group, positions), trend): ((Summary, Positions), Trend)| {
         let lag = Lag::of(&positions);
         let topics: BTreeSet<&str> = positions.keys().map(|partition| &*partition.topic).collect();
         let topics = topics.into_iter().map(str::to_owned).collect();
-        // The trend of a sum that lacks a partition is shown only if it grows.
+        // A lag that lacks a partition can fall while the group gets further behind, so only its growth is shown.
         Row { trend: trend.unless_partial(&lag), group, topics, lag }
     };
 
@@ -111,6 +115,7 @@ pub(crate) async fn show(context: Context) -> Outcome {
     context.page("Consumer groups", &Page { topic, groups, total, next, first, listing, is_by_lag })
 }
 
+/// Reads each group's position and lag in its partitions, in the order of `groups`.
 async fn positions_of(context: &Context, groups: &[Summary]) -> Vec<Positions> {
     let listed = groups.iter().map(|group| Listed {
         id: &group.id,

@@ -87,13 +87,15 @@ impl Search {
     }
 }
 
-/// Lowers each position's `lag` by its gaps, and sets `is_upper_bound` and `after_gaps`. All groups that read a
-/// partition share one search.
+/// Lowers each position's `lag` by its gaps, the offsets without a record to read. A position is one group's progress
+/// in one partition. It also sets `is_upper_bound` if the true lag may be smaller, and `after_gaps`. All groups that
+/// read a partition share one search.
 pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
     let mut searches: BTreeMap<TopicPartition, Search> = BTreeMap::new();
     for (partition, position) in groups.iter().flatten() {
         if let (Some(1..=MAX_LAG), Some(committed), Some(end)) = (position.lag, position.committed, position.end) {
             let search = searches.entry(partition.clone()).or_insert_with(|| Search { end, ..Search::default() });
+            // The offsets before the log start offset cannot be searched.
             search.committed.insert(committed.max(position.start.unwrap_or(0)));
         }
     }
@@ -105,8 +107,8 @@ pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
         let Some(bytes) = ROUND_BYTES.checked_div(offsets.len()).map(|share| share.min(MAX_PARTITION_BYTES)) else {
             break;
         };
-        // The results come by their index in `offsets`. In descending order, `swap_remove` moves no entry that is still
-        // to be removed.
+        // `backlogs` has each leader look for gaps in `bytes` of its log. The results come by their index in `offsets`.
+        // In descending order, `swap_remove` moves no entry that is still to be removed.
         for (index, backlog) in brokers::backlogs(admin, &offsets, bytes).await.into_iter().rev() {
             let (partition, offset) = offsets.swap_remove(index);
             searches.entry(partition).and_modify(|search| search.add(offset, backlog));
@@ -137,12 +139,15 @@ pub(super) async fn subtract(admin: &Admin, groups: &mut [Positions]) {
         position.after_gaps =
             search.gaps.iter().fold(committed, |next, gap| if gap.contains(&next) { gap.end } else { next });
 
-        // The gaps may or may not be among the offsets that a share group has finished.
+        // A lag below the distance to the end is that of a share group, which has finished offsets out of order. The
+        // gaps may or may not be among those, so its exact lag is unknown.
         let offsets = health::lag::offsets_behind(committed, search.end);
         let is_ambiguous = gap_offsets > 0 && position.lag < Some(offsets);
         match offsets - gap_offsets {
             ..=0 => {
                 position.lag = Some(0);
+                // No record is left to read. This also lowers the measurement from which pages derive the lag that they
+                // show.
                 position.skip_to(search.end);
             }
             // The lag of a share group already lacks the offsets that it has finished.

@@ -19,6 +19,8 @@ use vltava_client::{AdminError, ErrorCode, GroupDescription, GroupKind};
 pub(crate) use self::list::show as list;
 use crate::frame::{Context, Error, Route, url};
 
+/// `check` is a POST that changes nothing, and `change` is a POST that the console's read-only mode rejects. Dead
+/// letters are the records that a share group has given up on, and a redrive sends them back.
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get("/groups", list::show),

@@ -24,6 +24,7 @@ type Committed = BTreeMap<TopicPartition, i64>;
 #[derive(Serialize, Template)]
 #[template(path = "groups/reset.html")]
 struct Page {
+    /// The heading that all pages of a group share. `Head::new` takes the name of the selected tab.
     group: Head,
     form: Form,
     /// The topics with committed offsets.
@@ -125,8 +126,10 @@ impl Page {
         if self.form.is_valid() { context.page(&title, self) } else { context.rejected(&title, self) }
     }
 
-    /// Fills in the preview, or adds errors to the form.
+    /// Fills in the preview, or adds errors to the form. It changes no offsets.
     async fn plan(&mut self, context: &Context, committed: &Committed) -> Result<(), Error> {
+        // The selection has the topic, the partitions and the target, such as the earliest offset or a time. If a field
+        // is invalid, `read` adds the error to the form and returns `None`.
         let Some(selection) = Selection::read(&mut self.form) else { return Ok(()) };
         // A doubt is a warning about a valid time that is probably a mistake, such as seconds instead of milliseconds.
         if let OffsetTarget::Timestamp(time_ms) = selection.target {
@@ -141,6 +144,7 @@ impl Page {
         };
 
         let targets = partitions.into_iter().map(|partition| (partition, selection.target)).collect();
+        // These calls turn the target into an offset within each partition's log.
         let planned = match self.group.is_share() {
             true => context.admin().plan_share_group_offsets(&self.group.id, targets).await?,
             false => context.admin().plan_group_offsets(&self.group.id, targets).await?,

@@ -1,7 +1,7 @@
 //! Finds the groups of one page of the list.
 //!
-//! With DescribeActivity each broker searches and pages its own groups, so the responses do not grow with the number of
-//! groups. Brokers without that API return all their groups with ListGroups.
+//! With DescribeActivity, an API of Vltava, each broker searches and pages its own groups, so the responses do not grow
+//! with the number of groups. Brokers without that API return all their groups with ListGroups.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +45,8 @@ pub(super) async fn page(context: &Context, search: &str, after: Option<&str>, l
     Ok(found)
 }
 
-/// Returns `None` if a broker does not support DescribeActivity.
+/// Merges one page from each unfenced broker, so the result can exceed `limit`. Returns `None` if a broker does not
+/// support DescribeActivity, or its filter by topic.
 async fn paged_by_brokers(
     context: &Context,
     search: &str,
@@ -64,7 +65,7 @@ async fn paged_by_brokers(
         limit: i32::try_from(limit).unwrap_or(i32::MAX),
         ..DescribeActivityRequest::default()
     };
-    // The name is empty unless the list is a tab of a topic.
+    // This is the topic in the page's URL. It is empty unless the list is a tab of a topic.
     let topic = context.name("topic");
     if !topic.is_empty() {
         request.set_groups_of_topic(topic.to_owned());
@@ -90,7 +91,7 @@ async fn paged_by_brokers(
 
     let mut found = Found { groups: Vec::new(), total: 0 };
     for (broker, response) in responses {
-        // `partial` turns a broker's error into a notice on the page.
+        // `partial` turns a broker's error into a notice that the page is incomplete, and `missing` adds such a notice.
         let Some(response) = context.partial(&groups_of(broker), response) else { continue };
         if response.is_loading_groups {
             context.missing(format!("Broker {broker} is still loading some of its groups."));
@@ -105,6 +106,7 @@ async fn paged_by_brokers(
             member_count: usize::try_from(group.member_count).ok(),
         }));
     }
+    // `shared_sort_by` does what `sort_by` does, and generates less code.
     found.groups.shared_sort_by(|a, b| a.id.cmp(&b.id));
     // While a coordinator moves, two brokers may report the same group.
     found.groups.dedup_by(|a, b| a.id == b.id);
@@ -132,6 +134,7 @@ async fn all(context: &Context, search: &str) -> Result<Found, Error> {
     if !topic.is_empty() {
         let ids: Vec<String> = groups.iter().map(|group| group.id.clone()).collect();
         let offsets = context.admin().list_offsets_of_groups(&ids).await;
+        // A group whose offsets cannot be read is left out.
         groups.retain(
             |group| matches!(offsets.get(&group.id), Some(Ok(committed)) if committed.keys().any(|key| *key.topic == *topic)),
         );

@@ -10,8 +10,9 @@ use crate::history::Reports;
 
 const STEP_MS: i64 = 30_000;
 const POINTS: usize = 20;
-/// The direction depends on the latest points. With fewer than two minutes, a single commit would decide it.
+/// The direction depends on this many of the latest points.
 const DIRECTION_POINTS: usize = 10;
+/// With too few points, a single commit would decide the direction.
 const MIN_DIRECTION_POINTS: usize = 6;
 
 /// How a group's lag has changed.
@@ -26,12 +27,15 @@ pub(super) struct Trend {
 }
 
 impl Trend {
-    /// One for each group. On the page of a topic, it covers that topic.
+    /// The trend of each group, in the order of `ids`. If the page's path names a topic, it covers only that topic.
     pub(super) async fn of_groups(context: &Context, ids: Vec<String>) -> Vec<Trend> {
+        // The axis is the times of the points, which end now.
         let axis = Axis::until(context.now_ms(), STEP_MS, POINTS);
         let topic = Some(context.name("topic").to_owned()).filter(|name| !name.is_empty());
         let graphs = ids.into_iter().map(|id| GraphQuery { subject: Subject::Group(id), topic: topic.clone(), axis });
         let query = ActivityQuery { graphs: graphs.collect(), ..ActivityQuery::default() };
+        // This requests one graph for each group from all active brokers. `line` merges their points for the graph at
+        // an index.
         let reports = Reports::read(context, &query).await;
         let trend = |index| {
             // The first value of a group's point is its lag in offsets. A point without a sample is `None`.
@@ -67,8 +71,8 @@ impl Trend {
     }
 }
 
-/// The lag of a healthy group rises and falls with each commit. So it counts as growing only if all newer values are
-/// above all older ones.
+/// The lag of a healthy group rises and falls with each commit. So it counts as growing only if no value of the newer
+/// half is below one of the older half, and at least one is above them all. Falling is the reverse.
 /// `values` are the lags, oldest first. Returns `None` if there are too few.
 fn direction(values: &[f64]) -> Option<&'static str> {
     let recent = &values[values.len().saturating_sub(DIRECTION_POINTS)..];

@@ -58,21 +58,26 @@ pub(super) async fn health(context: Context) -> Outcome {
 pub(super) async fn safe_to_stop(context: Context) -> Outcome {
     let admin = context.admin();
     let mut page = SafeToStop { checked_at_ms: context.now_ms(), findings: Findings::default(), nodes: Vec::new() };
+    // This reads the voters of the controller quorum. The outer error means that the cluster cannot be read at all.
     match voters::read_or_finding(&admin, STYLE).await? {
         // The brokers respond, but the controller quorum does not, so no node can be judged.
         Err(finding) => page.findings = Findings::new(&context, vec![finding]),
         Ok(voters) => {
+            // The default leaves out the log directories, the broker configs and the reassignments.
             let snapshot = Snapshot::read(&admin, Parts::default(), STYLE).await?;
             let ids: BTreeSet<i32> =
                 snapshot.brokers.keys().copied().chain(voters.members.iter().map(|member| member.id)).collect();
             let nodes = ids.into_iter().map(|id| {
-                // The severity applies to partitions that need every replica, for which waiting cannot help.
+                // The severity is that of outages which waiting cannot avoid, as for a partition with no more replicas
+                // than `min.insync.replicas`. As errors, they make the node unsafe to stop.
                 let mut findings = health::safe_to_stop::findings(&snapshot, &voters, id, Severity::Error);
-                // A node is not safe either if the check could not read the whole cluster.
+                // A node is not safe either if the check could not read the whole cluster. `admin` records its failed
+                // reads, and `unchecked::finding` turns those of the other nodes into an error.
                 if findings.iter().all(|finding| finding.severity != Severity::Error) {
                     findings.extend(health::unchecked::finding(&admin, id, STYLE));
                 }
                 let findings = Findings::new(&context, findings);
+                // Only a broker is shown as down, and never a node that is only a controller.
                 let is_down = snapshot.brokers.contains_key(&id) && !snapshot.is_alive(id);
                 Node { id, is_down, is_safe: !findings.has_error(), findings }
             });

@@ -33,7 +33,10 @@ struct Row {
     partitions: Vec<String>,
 }
 
+/// The page of the cluster's recent events, as one broker remembers them.
 pub(super) async fn list(context: Context) -> Outcome {
+    // `Listing` has the search text and the page number from the URL. No column is sorted here: the rows keep the order
+    // of the response, which has the newest first.
     let mut listing = Listing::new(&context, "time");
     let request = DescribeActivityRequest { include_events: true, ..Default::default() };
     // A survey sends the request to every unfenced broker. `or_fail` fails only if none has responded.

@@ -37,6 +37,7 @@ struct NewReplica {
 }
 
 pub(super) async fn list(context: Context) -> Outcome {
+    // The listing filters and pages the rows as the URL says. `partition` is the default sort column.
     let mut listing = Listing::new(&context, "partition");
     let all_partitions = None;
     let all = context.admin().list_partition_reassignments(all_partitions).await?;
@@ -47,6 +48,7 @@ pub(super) async fn list(context: Context) -> Outcome {
         let names = Some(shown.iter().map(|(key, _)| (&key.topic).into()).collect());
         let request =
             DescribeActivityRequest { include_topics: true, include_replicas: true, names, ..Default::default() };
+        // A survey sends the request to each broker, and keeps the result of each.
         let survey = Survey::take(&context, &request).await?;
         survey.report_missing(&context, "replica sizes");
         reassignments.extend(shown.iter().map(|(key, reassignment)| Row::of(key, reassignment, &survey)));
@@ -56,7 +58,8 @@ pub(super) async fn list(context: Context) -> Outcome {
 }
 
 impl Row {
-    /// During a reassignment, `replicas` has both the old and the new replicas.
+    /// During a reassignment, `replicas` has both the old and the new replicas. `survey` has each broker's report of
+    /// the sizes and offsets of its replicas.
     fn of(key: &TopicPartition, reassignment: &Reassignment, survey: &Survey) -> Row {
         let Reassignment { replicas, adding, removing } = reassignment;
         let without = |ids: &[i32]| replicas.iter().copied().filter(|id| !ids.contains(id)).collect();

@@ -63,24 +63,27 @@ pub(super) async fn list(context: Context) -> Outcome {
     // `or` gives the field a value unless the request has one.
     let mut form = context.form().or("minutes", DEFAULT_MINUTES);
     let minutes = form.number("minutes").unwrap_or(DEFAULT_MINUTES);
+    // The listing has the request's search text and page. `id` is the column by which it is sorted by default.
     let mut listing = Listing::new(&context, "id");
     let (hanging, open) = tokio::join!(find_hanging(&context, minutes), list_open(&context, &mut listing));
     let (blocked_partitions, hanging) = hanging?;
     context.page("Transactions", &Transactions { form, minutes, blocked_partitions, hanging, open: open?, listing })
 }
 
-/// Only partitions that their leaders report as blocked are searched, so the others cost nothing.
 /// Returns the number of blocked partitions, and the hanging transactions whose producers have not written for
-/// `minutes`. Those are `None` if the search has failed.
+/// `minutes`. Those are `None` if the search has failed. A partition is blocked if its last stable offset is below its
+/// high watermark. Only those that their leaders report as blocked are searched, so the others cost nothing.
 async fn find_hanging(context: &Context, minutes: u32) -> Result<(usize, Option<Vec<Hanging>>), Error> {
     let request = DescribeActivityRequest { include_open_transactions: true, ..Default::default() };
     // This queries every broker, and fails only if none responds.
     let survey = Survey::require(context, &request, "transactions").await?;
     let mut blocked: Vec<&Blocked> = survey.responses().flat_map(|(_, response)| &response.open_transactions).collect();
-    // The key is the negated number of blocked records, so the worst partitions come first.
+    // The key is the negated number of blocked records, so the worst partitions come first. `shared_sort_by_key` is a
+    // stable sort like `sort_by_key`, which generates less code.
     blocked.shared_sort_by_key(|partition| partition.last_stable_offset - partition.high_watermark);
     if blocked.len() > MAX_SEARCHED_PARTITIONS {
         let searched = fmt::plural(MAX_SEARCHED_PARTITIONS, "partition");
+        // `missing` adds a sentence to the page's notice about incomplete information.
         context.missing(format!("Only the {searched} with the most blocked records were searched."));
     }
 
@@ -134,6 +137,7 @@ async fn list_open(context: &Context, listing: &mut Listing) -> Result<Vec<Open>
 
     let rows = shown.into_iter().filter_map(|transaction| {
         let details = match described.remove(&transaction.transactional_id)? {
+            // The coordinator has removed the transactional id since it was listed.
             Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => return None,
             details => context.partial("The details of a transaction", details),
         };

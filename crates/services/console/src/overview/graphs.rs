@@ -33,6 +33,7 @@ type Line = Vec<Option<f64>>;
 impl Graphs {
     /// Makes a request include the samples for the chosen time range.
     pub(crate) fn request(context: &Context, request: DescribeActivityRequest) -> DescribeActivityRequest {
+        // `samples_of_day` adds the samples of the day before the last hour.
         let query = ActivityQuery { samples_of_day: history::span_ms(context) > HOUR_MS, ..ActivityQuery::default() };
         history::request(DescribeActivityRequest { include_history: true, ..request }, &query)
     }
@@ -46,7 +47,8 @@ impl Graphs {
 
         let now_ms = newest.now_at_ms;
         let interval_ms = newest.sample_interval_ms.into();
-        // The current values come from a short axis, whose points do not average over a long time.
+        // The current values come from a short axis, whose points do not average over a long time. The charts use the
+        // time range that the user has chosen, which is an hour or a day.
         let recent = History::new(brokers.clone(), now_ms, interval_ms, MIN_SPAN_MS);
         let history = History::new(brokers, now_ms, interval_ms, history::span_ms(context));
         let bytes_in = history.sum(|sample| sample.bytes_in_per_sec);
@@ -58,8 +60,9 @@ impl Graphs {
         let chart = |title, unit| Chart::new(title, history.start_ms, history.step_ms, unit);
         // Percentiles cannot be added up, so these lines have the maximum of the brokers, in milliseconds.
         let millis = |micros: fn(&Sample) -> i64| history.combine(|sample| micros(sample) as f64 / 1e3, f64::max);
-        // A broker that is down or has restarted lacks samples. Until `until_ms`, the combined lines are drawn as
-        // incomplete.
+        // A broker keeps its samples in memory, so one that is down or has restarted lacks some. The lines that combine
+        // all brokers are drawn as incomplete until `until_ms`: the last restart, or for ever while a broker is absent.
+        // The graphs of one broker combine nothing, and so have no such part.
         let gaps = if broker.is_some() { Gaps::default() } else { Gaps::of(survey) };
         let until_ms = gaps.until_ms();
 

@@ -37,8 +37,11 @@ struct Overview {
     nodes: Vec<Node>,
 }
 
+/// Renders the page from four concurrent reads. It fails if the brokers cannot be listed, but not if one of them or the
+/// quorum is unavailable.
 async fn overview(context: Context) -> Outcome {
-    // One request to each broker covers its status, its unhealthy topics, its conditions and alerts, and its samples.
+    // One DescribeActivity request (Vltava's own API) to each broker covers its status, its unhealthy topics, the
+    // problems that it reports, and the samples for the graphs.
     let request = health::alerts::request(DescribeActivityRequest {
         include_status: true,
         include_topics: true,
@@ -47,9 +50,11 @@ async fn overview(context: Context) -> Outcome {
         ..Default::default()
     });
     let request = Graphs::request(&context, request);
-    // Without a quorum, a broker holds DescribeQuorum and all later requests of its connection. So that request uses
-    // a client with its own connections.
+    // Without a quorum, a broker delays DescribeQuorum and all later requests of its connection. So that request uses a
+    // client with its own connections.
     let admin = context.second_admin()?;
+    // The survey has the cluster's brokers and their responses. The last two are the failed connectors, and the
+    // consumer groups that lag.
     let (survey, quorum, connectors, groups_behind) = tokio::join!(
         Survey::take(&context, &request),
         admin.describe_quorum(),
@@ -58,7 +63,8 @@ async fn overview(context: Context) -> Outcome {
     );
 
     let survey = survey?;
-    // If no broker has responded, the verdict says so instead of a notice for each.
+    // The page gets a notice for each broker that has not responded. If none has, the verdict (the headline and the
+    // findings of the health check) says so instead.
     if survey.total_failure().is_none() {
         survey.report_missing(&context, "rates and disks");
     }
@@ -66,6 +72,7 @@ async fn overview(context: Context) -> Outcome {
     let status = survey.responses().next().map(|(_, response)| &response.status);
     let responder = survey.responses().next().map(|(id, _)| id);
     let nodes = nodes::list(&survey, quorum.as_ref().ok());
+    // `Graphs::of` gets no broker id (`None`), so the graphs cover all brokers.
     let page = Overview {
         cluster_id: survey.cluster.cluster_id.clone(),
         health: verdict::examine(&context, &survey, quorum.as_ref(), connectors, &groups_behind).await,

@@ -86,7 +86,9 @@ impl Node {
     }
 }
 
-/// The brokers and the voters of the quorum, by id. `survey` has each unfenced broker's response to DescribeActivity.
+/// The brokers and the voters of the KRaft quorum, by id. `survey` has all brokers, and each unfenced one's response to
+/// DescribeActivity. `quorum` is `None` if the caller has not read it or has failed to, and only brokers are listed
+/// then.
 pub(crate) fn list(survey: &Survey, quorum: Option<&QuorumDescription>) -> Vec<Node> {
     let mut nodes: BTreeMap<i32, Node> = BTreeMap::new();
     for broker in survey.cluster.nodes.iter().map(|node| &node.node) {

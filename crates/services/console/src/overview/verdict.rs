@@ -35,8 +35,9 @@ pub(super) struct Verdict {
     pub(super) findings: Findings,
 }
 
-/// Chooses the headline, and lists the findings. `survey` has the brokers' responses, `connectors` the failed
-/// connectors, and `groups` the groups that are behind.
+/// Chooses the headline, and lists the findings, which are the errors and warnings of the health check. `survey` has
+/// the brokers' responses to DescribeActivity, Vltava's API for their status. `quorum` is the result of DescribeQuorum,
+/// `connectors` has the failed connectors, and `groups` the consumer groups that are behind.
 pub(super) async fn examine(
     context: &Context,
     survey: &Survey,
@@ -44,19 +45,21 @@ pub(super) async fn examine(
     connectors: Vec<Failure>,
     groups: &[Behind],
 ) -> Verdict {
+    // This is set if no broker has returned its status, and one has rejected the request or does not support it.
     let rejection = survey.total_failure().filter(|error| is_rejection(error));
     let (mut found, stopped_writes) = match rejection {
         None => examine_cluster(context, survey, quorum).await,
-        // The brokers have rejected the survey or do not support it. What remains are the conditions, which are the
-        // problems that nodes report, as far as the user may see them.
+        // What remains are the conditions, which are the problems that nodes report, as far as the user may see them.
+        // The default filter selects all of them.
         Some(_) => {
             let visible = health::conditions::read_all(&context.admin(), &Default::default()).await;
             (visible.map(|(listing, _)| health::conditions::findings(listing)).unwrap_or_default(), None)
         }
     };
 
-    // A worker may already have reported its failed connector as a condition.
+    // A failed connector becomes a finding, unless its worker has already reported it as a condition.
     found.extend(Failure::not_among(&connectors, &found));
+    // The rows have the worst problem first, and each is followed by its effects.
     let mut findings = Findings::by_cause(context, found).await;
     // The link to a connector must name the Connect cluster that runs it.
     for link in findings.rows.iter_mut().flat_map(|row| &mut row.subjects) {
@@ -71,7 +74,7 @@ pub(super) async fn examine(
     // The group of a failed sink is behind because of that failure, so it is no further problem.
     let problem_count =
         problems.len() + groups.iter().filter(|group| !Failure::has_group(&connectors, group.label())).count();
-    // What clients notice of the worst problem is told only if that problem becomes the headline.
+    // `clients_sentence` says what clients notice of a problem. It is shown only if that problem becomes the headline.
     let shows_problem = |worst: &&Row| stopped_writes.is_none() && (worst.is_error || groups.is_empty());
     details.extend(findings.rows.first().filter(shows_problem).and_then(|worst| worst.clients_sentence.clone()));
 
@@ -117,8 +120,8 @@ pub(super) async fn examine(
     Verdict { tone, sentence, detail: details.join(" "), findings }
 }
 
-/// The findings, and a sentence with its detail if writes fail.
-/// It builds the health check's snapshot of the cluster from the survey, and runs the checks on it.
+/// Builds the health check's snapshot of the cluster from the survey, and runs the checks on it. Returns the findings,
+/// and a headline with its detail if writes fail.
 async fn examine_cluster(
     context: &Context,
     survey: &Survey,
@@ -146,7 +149,8 @@ async fn examine_cluster(
     };
     found.extend(health::alerts::findings(survey.responses()));
 
-    // The brokers' metadata can differ for a moment. The one that knows of most problems decides.
+    // The brokers' metadata can differ for a moment. `topic_count` counts a broker's unhealthy topics, and the broker
+    // that knows of most decides.
     if let Some((id, report)) = survey.responses().max_by_key(|(_, response)| response.topic_count) {
         // Only unfenced brokers are surveyed. The metadata still shows the partitions of an unreachable one as healthy,
         // so some of the other topics are read too.

@@ -32,7 +32,7 @@ pub(super) fn unsigned(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-/// The same in two's complement, for 1 to 8 bytes.
+/// A big-endian number of 1 to 8 bytes, in two's complement.
 pub(super) fn signed(bytes: &[u8]) -> i64 {
     let unused = 64 - 8 * bytes.len();
     // The arithmetic shift back extends the sign.
@@ -82,7 +82,7 @@ impl<'a> Printer<'a> {
         match first {
             // A small integer is the format byte itself.
             0x00..=0x7f | 0xe0..=0xff => self.put(&first.cast_signed().to_string()),
-            // A map, then an array.
+            // A map, an array, and then a string.
             0x80..=0x8f | 0xde | 0xdf => self.items(Some(number), true),
             0x90..=0x9f | 0xdc | 0xdd => self.items(Some(number), false),
             0xa0..=0xbf | 0xd9..=0xdb => self.take(number).and_then(|bytes| self.text(bytes)),
@@ -90,11 +90,13 @@ impl<'a> Printer<'a> {
             0xc1 => Err("it has a reserved byte"),
             0xc2 => self.put("false"),
             0xc3 => self.put("true"),
+            // Binary data.
             0xc4..=0xc6 => self.take(number).and_then(|bytes| self.bytes(bytes)),
             // An extension's type byte precedes its data, and is not part of the length.
             0xc7..=0xc9 | 0xd4..=0xd8 => {
                 self.take(number + 1).and_then(|bytes| self.extension(bytes[0].cast_signed(), &bytes[1..]))
             }
+            // Floats of 32 and 64 bits, then unsigned and signed integers.
             0xca => self.float(f32::from_bits(number as u32)),
             0xcb => self.float(f64::from_bits(number)),
             0xcc..=0xcf => self.put(&number.to_string()),
@@ -102,7 +104,7 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// The type -1 is a timestamp.
+    /// Prints a MessagePack extension. The type -1 is a timestamp, which is printed as a string if it is valid.
     fn extension(&mut self, kind: i8, data: &[u8]) -> Parsed {
         let time = match (kind, data.len()) {
             // The seconds take the low 34 bits, and the nanoseconds the rest. The form with 4 bytes has only seconds.

@@ -48,6 +48,7 @@ impl Browse {
                 "true" => name.clone(),
                 value => format!("{}: {value}", name.replace('_', " ")),
             };
+            // An empty value removes the parameter from the link.
             (label, self.query.link.with(name, ""))
         });
         chips.collect()
@@ -65,9 +66,13 @@ impl Browse {
 pub(super) async fn show(context: Context) -> Outcome {
     let topic = context.name("topic").to_owned();
     let mut form = context.form();
-    // The masks of dead letters depend on the connectors' configurations, which this reads.
+    // Masking rules hide parts of records from a user. A dead letter is masked by the rules of the topic that it came
+    // from, so this reads the connectors' configurations, which show where each one sends its dead letters.
     super::mask_scope::learn(&context).await;
+    // This records invalid fields in `form`. The query's `view` says how records are decoded and shown, its `scope`
+    // which ones are read, and its `filter` what a search looks for.
     let query = Query::read(&context, &mut form);
+    // `source` reads the topic with the user's own clients.
     let source = Source::of(&context, query.isolation, query.view.clone())?;
     // The extent has the range of offsets that the query covers in each partition.
     let extent = source.extent(query.scope).await?;
@@ -76,6 +81,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     }
 
     let title = format!("Records of {topic}");
+    // A browser without scripts follows this link to get the results of a search.
     let waiting = context.link().with("wait", true);
     let mut page = Browse {
         topic,
@@ -88,6 +94,7 @@ pub(super) async fn show(context: Context) -> Outcome {
         query: query.clone(),
     };
     if !page.form.is_valid() {
+        // The page shows the form's errors, with the status 422.
         return context.rejected(&title, &page);
     }
 
@@ -95,12 +102,13 @@ pub(super) async fn show(context: Context) -> Outcome {
         page.tail = Some(tail::link(&query));
     } else if query.filter.is_empty() {
         page.results = Some(list(&context, source, query, extent).await?);
-    // Without a script to read events, the page waits for the search, which then sends only its final result.
     } else if context.wants_json() || page.form.is_checked("wait") {
+        // Without a script to read events, the page waits for the search, which then sends only its final result. The
+        // flag beside the results says that they are the last.
         let mut results = search::start(&context, source, query, extent, search::Mode::Waiting).await?;
         page.results = results.next().await.transpose()?.map(|(results, _)| results);
     } else {
-        // The search starts at the same cursor as this page.
+        // `before` and `after` are the cursors for paging. Passing them on starts the search where this page starts.
         let paging = ["before", "after"].into_iter();
         page.search = Some(paging.fold(query.link_to("search"), |link, name| link.with(name, page.form.get(name))));
     }
@@ -111,6 +119,7 @@ pub(super) async fn show(context: Context) -> Outcome {
 async fn list(context: &Context, source: Source, query: Query, extent: Extent) -> Result<Results, Error> {
     let _slot = slots::acquire(context, Kind::Page).await?;
     let mut pager = Pager::new(source, query, extent);
+    // The scan stops at the timeout, so the page may be incomplete.
     let is_complete = pager.scan.run(context.config().timeout).await;
     pager.results(is_complete).await
 }

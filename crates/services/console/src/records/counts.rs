@@ -65,6 +65,8 @@ impl Counts {
 
 /// Counts by the column in the parameter `by`, or by the key.
 pub(super) async fn show(context: Context) -> Outcome {
+    // The source reads the topic, and the extent has the selected offsets of its partitions, with the partitions that
+    // have failed.
     let (query, source, extent) = Query::resolve(&context).await?;
     let typed = Some(context.query("by")).filter(|typed| !typed.is_empty()).unwrap_or("key");
     let Ok(Ok([column])) = Column::list(typed).map(<[Column; 1]>::try_from) else {
@@ -87,9 +89,12 @@ pub(super) async fn show(context: Context) -> Outcome {
 }
 
 /// Reads the selected records until the time limit, and returns the most frequent values of `column`.
+/// `source` reads the topic, `query` has the user's filter, and `extent` has the offsets to read in each partition,
+/// with the partitions that have failed already.
 async fn count(source: Source, query: Query, extent: Extent, column: Column) -> Result<Counts, Error> {
     let deadline = Instant::now() + TIME_LIMIT;
     let mut reader = query.reader_of_all(&source, &extent);
+    // The matcher applies the filter and the selected time range, and decodes keys and values.
     let mut matcher = Matcher::new(&source, query.filter, query.scope);
     let mut failures = extent.failures;
     // Doubts are warnings about times in the query that are probably mistakes.
@@ -114,6 +119,8 @@ async fn count(source: Source, query: Query, extent: Extent, column: Column) -> 
 
                 // `or` gives the decoded JSON, or else the record's own bytes.
                 let parts = [key.or(record.key.as_deref()), value.or(record.value.as_deref())];
+                // `text` joins the column's values, and stops once they exceed the limit. A longer result may thus be
+                // incomplete, so it gets no row and counts among `others`.
                 let found = Fields::new(&record, parts).text(&column, MAX_VALUE_BYTES);
                 let is_short = found.as_ref().is_none_or(|found| found.len() <= MAX_VALUE_BYTES);
                 counts.records += 1;
@@ -122,7 +129,9 @@ async fn count(source: Source, query: Query, extent: Extent, column: Column) -> 
                 }
             }
             Event::Failed(partition, error) => _ = failures.0.insert(partition, error),
+            // The reader has skipped a batch that it cannot read.
             Event::Skipped(sentence) if counts.warnings.len() < MAX_WARNINGS => counts.warnings.push(sentence),
+            // The reader sends `Progress` from time to time, so that the deadline can be checked.
             Event::Progress if Instant::now() >= deadline => {
                 counts.is_complete = false;
                 break;
@@ -133,6 +142,7 @@ async fn count(source: Source, query: Query, extent: Extent, column: Column) -> 
     // A missing Read permission fails the page. Other failures are warnings.
     failures.check_access()?;
 
+    // `matcher.warning` reports that the filter has seen keys or values that it could not decode.
     counts.warnings.extend(failures.sentences().into_iter().chain(matcher.warning()));
     if let Some(reason) = undecoded {
         counts.warnings.push(format!("Some records were counted without being decoded: {reason}."));
@@ -142,9 +152,10 @@ async fn count(source: Source, query: Query, extent: Extent, column: Column) -> 
     }
 
     let mut values: Vec<_> = by_value.into_iter().collect();
-    // The most frequent values come first.
+    // The most frequent values come first. `shared_sort_by_key` works like `sort_by_key`.
     values.shared_sort_by_key(|(_, records)| u64::MAX - records);
     for (value, records) in values.into_iter().take(MAX_ROWS) {
+        // The value is decoded already, so it is shown as it is, within the size of a table cell.
         counts.rows.push(Count { value: Shown::new(value.as_deref(), &Decoded::default(), Detail::CELL), records });
     }
     counts.others = counts.records - counts.rows.iter().map(|row| row.records).sum::<u64>();

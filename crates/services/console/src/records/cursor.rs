@@ -9,7 +9,8 @@ use types::Offset;
 /// For each partition, the boundary between the records before an offset and those from that offset on.
 pub(super) type Cursor = BTreeMap<i32, Offset>;
 
-/// `None` if the text is malformed. An entry without a partition belongs to the one after the previous entry's.
+/// `None` if the text is malformed. An entry without `PARTITION_` belongs to the partition after the previous entry's,
+/// or to partition 0 if it is the first. Empty entries are skipped, so a dot alone is the empty cursor.
 pub(super) fn parse(text: &str) -> Option<Cursor> {
     let mut cursor = Cursor::new();
     let mut next = 0_i32;

@@ -18,6 +18,7 @@ pub(super) const SHARE_PREFIX: &str = "__dlq.errors.";
 pub(super) const CONNECT_PREFIX: &str = "__connect.errors.";
 /// A longer header is truncated.
 const MAX_TEXT_BYTES: usize = 1_000;
+/// The most letters that a page lists.
 const LISTED: usize = 50;
 
 /// Any producer can write these headers, so each can be absent or wrong.
@@ -42,10 +43,11 @@ pub(crate) struct DeadLetter {
 }
 
 impl DeadLetter {
-    /// `None` unless the record has a header that names a source topic.
+    /// Reads the headers of a record that a share group or Connect has written to a dead letter topic. Returns `None`
+    /// unless it has the header with the original record's topic.
     pub(super) fn of(record: &ConsumerRecord) -> Option<DeadLetter> {
-        // Connect appends its headers to those of the record, which may itself be a dead letter. So the last header
-        // of each name counts.
+        // Connect appends its headers to those of the record, which may itself be a dead letter. So the last `topic`
+        // header selects the prefix, and the last header of each name counts.
         let is_source = |prefix: &&str, key: &[u8]| key.strip_prefix(prefix.as_bytes()) == Some(b"topic");
         let prefix_of = |key: &[u8]| [SHARE_PREFIX, CONNECT_PREFIX].into_iter().find(|prefix| is_source(prefix, key));
         let prefix = record.headers.iter().rev().find_map(|header| prefix_of(&header.key))?;
@@ -57,8 +59,10 @@ impl DeadLetter {
             let value = found?.value.as_deref()?;
             Some(String::from_utf8_lossy(&value[..value.len().min(MAX_TEXT_BYTES)]).into_owned())
         };
-        // Connect always copies the key and the value, and a share group may leave them out. The identity lets
-        // `original::verify` check that the offset still holds the same record.
+        // A share group writes `group`, `message` and `delivery.count`. Connect writes `connector.name` and
+        // `exception.message`. Connect always copies the key and the value, and a share group may leave them out, which
+        // `copy` detects. The identity, which only a share group's letter has, is the original's topic id, leader epoch
+        // and a hash of the copy. It lets `original::verify` check that the offset still holds the same record.
         Some(DeadLetter {
             topic: header("topic")?,
             partition: header("partition").and_then(|text| text.parse().ok()),

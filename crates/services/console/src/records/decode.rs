@@ -66,7 +66,8 @@ impl Decoded {
 #[derive(Clone)]
 pub(super) struct Registry {
     pub(super) client: formats::client::Client,
-    /// The console's runtime. The client's pooled connections must not belong to the runtime of a scan, which ends.
+    /// The console's runtime, on which the lookups run. The client's pooled connections must not belong to the runtime
+    /// of a scan, which ends.
     pub(super) runtime: Handle,
 }
 
@@ -143,7 +144,8 @@ impl Schemas {
             return Err(Undecoded::TooLarge);
         }
 
-        // A successful fetch caches the schema, so the next iteration ends the loop.
+        // `open_cached` finds the schema id, and returns the rest of the bytes with a codec if the schema is cached. A
+        // successful fetch caches it, so the next iteration ends the loop.
         let payload = loop {
             let id = match decoder.open_cached(bytes, header)? {
                 Lookup::Ready(payload) => break payload,
@@ -166,11 +168,13 @@ impl Schemas {
         };
 
         payload.codec.decode_json_within(payload.bytes, MAX_JSON_BYTES, json)?;
-        // Other data, such as a big-endian `long`, can fit a schema by chance. Such bytes count as decoded only if the
-        // topic is known to use that schema.
+        // Other data can fit a numeric schema id and its schema by chance, for example a big-endian `long`, which
+        // starts with the same zero byte. Such bytes count as decoded only if the topic is known to use that schema.
+        // The other kind of id, a GUID, is not checked.
         if let SchemaId::Id(id) = payload.id {
             let is_trusted = match self.trusted.get(&(part, id)) {
-                // A record that cannot be anything else shows that the topic uses the schema.
+                // The record neither has the size of a `long` nor Protobuf fields that the schema lacks, or its id is
+                // in a header. That shows that the topic uses the schema, and overrides an earlier result.
                 _ if !payload.may_be_other_data(bytes, json) => true,
                 Some(known) => *known,
                 // The registry decides: a subject that is named after the topic must have the schema.

@@ -27,18 +27,20 @@ pub(super) enum Choice {
     Automatic,
     /// No decoding.
     Plain,
-    /// The reader has decoded and masked it.
+    /// The bytes are already decoded, and their masked fields are hidden. This replaces the user's choice.
     Masked,
     /// A decoder that gives plain text, with its name. The function returns `None` if the bytes do not fit.
     Scalar(&'static str, fn(&[u8]) -> Option<String>),
+    /// A decoder of a binary form of JSON, with its name.
     Binary(&'static str, Syntax),
+    /// A decoder of one Protobuf message type.
     Protobuf(Codec),
 }
 
 impl Choice {
-    /// `None` for the choices that have no decoder of their own.
-    /// Otherwise it appends the text or the JSON to `out`, and returns which of them it is, or why the bytes do not
-    /// fit.
+    /// Appends the decoded `bytes` to `out`. The `Origin` has the decoder's name for display, and says whether the
+    /// output is plain text or JSON. An error says why the bytes do not fit. Returns `None` for `Automatic` and
+    /// `Plain`, which have no decoder of their own.
     pub(super) fn decode(&self, bytes: &[u8], out: &mut Vec<u8>) -> Option<Result<Origin, String>> {
         Some(match self {
             Choice::Automatic | Choice::Plain => return None,

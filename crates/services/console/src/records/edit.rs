@@ -17,7 +17,8 @@ use crate::frame::{Context, Error, Form, Outcome, fmt};
 const MAX_RECORD_BYTES: usize = 1 << 20;
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b'=').add(b' ');
 
-/// Shows the produce form with the record in the request's path. It rejects a record with masked fields.
+/// Shows the produce form with the record in the request's path. It rejects a record with masked fields, which are
+/// those that the console hides from this user.
 pub(super) async fn show(context: Context) -> Outcome {
     // The slot limits how many pages of records the node reads at once.
     let _slot = slots::acquire(&context, Kind::Page).await?;
@@ -29,14 +30,15 @@ pub(super) async fn show(context: Context) -> Outcome {
         )));
     }
 
-    // `or` sets the initial value of a field.
+    // `or` sets the initial value of a field. The form takes an empty key field for a null key, unless `empty_key` is
+    // set.
     let mut form = with_headers(&record)?
         .or("partition", record.partition.partition)
         .or("tombstone", record.value.is_none())
         .or("empty_key", record.key.as_ref().is_some_and(|key| key.is_empty()));
     for (part, bytes) in PARTS.into_iter().zip([&record.key, &record.value]) {
         let Some(bytes) = bytes else { continue };
-        // Each part gets the most readable encoding that keeps its content.
+        // `part` is "key" or "value". Each gets the most readable encoding that keeps its content.
         let (encoding, text) = match (with_schema(&context, bytes, part, &mut form).await, editable(bytes)) {
             (Some(json), _) => ("schema", json),
             (_, Some(text)) if text.starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok() => {
@@ -74,6 +76,7 @@ async fn with_schema(context: &Context, bytes: &[u8], part: &str, form: &mut For
     // Compaction and partitioners compare the bytes of keys, so a key must come out exactly the same.
     encoded.ok().filter(|()| losses.next().is_none() && (part != "key" || reencoded == payload.bytes))?;
     if reencoded != payload.bytes {
+        // `missing` adds a sentence to the page's notice about missing information.
         context.missing(
             "The exact bytes of the value: the form encodes the same fields differently. \"Send again\" keeps them.",
         );

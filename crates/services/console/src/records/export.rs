@@ -17,7 +17,7 @@ use super::transactions::Transactions;
 use crate::frame::{Context, Error, Outcome, url};
 
 const CHUNK_BYTES: usize = 64 << 10;
-/// A slow download would otherwise hold its slot without end.
+/// Only a limited number of searches and exports run at once, and a slow download would hold its slot without end.
 const TIME_LIMIT: Duration = Duration::from_hours(1);
 
 /// Responds with the file, which a job on a thread of its own writes in chunks.
@@ -27,6 +27,7 @@ pub(super) async fn download(context: Context) -> Outcome {
         "csv" => (Format::Csv, "csv"),
         _ => return Err(Error::invalid("The format must be jsonl or csv.")),
     };
+    // `source` is the topic with the way to show its records, and `extent` has the offsets to read in each partition.
     let (query, source, extent) = Query::resolve(&context).await?;
     // A file cannot say that it lacks a partition, so one that cannot be read fails the export.
     if let Some(failure) = extent.failures.sentences().first() {
@@ -51,7 +52,8 @@ pub(super) async fn download(context: Context) -> Outcome {
         .into_response())
 }
 
-/// Sends the lines of all matching records to `output`. A partition or a batch that cannot be read fails the export.
+/// Sends the lines of all matching records to `output`. `source` is the topic with the way to show its records, and
+/// `extent` has the offsets to read in each partition. A partition or a batch that cannot be read fails the export.
 async fn write(
     source: Source,
     query: Query,
@@ -63,6 +65,7 @@ async fn write(
     let columns = &source.view.columns;
     let mut matcher = Matcher::new(&source, query.filter, query.scope);
     let mut transactions = Transactions::default();
+    // A CSV file starts with a header line. For JSON lines, this is empty.
     let mut chunk = format.first_line(columns);
     while let Some(event) = reader.next().await {
         // `is_due` says whether to send the chunk now.
@@ -77,9 +80,11 @@ async fn write(
                 chunk.len() >= CHUNK_BYTES
             }
             Event::Failed(_, error) => return Err(error.into()),
+            // A batch is corrupt or exceeds the reader's limits.
             Event::Skipped(sentence) => return Err(Error::invalid(sentence)),
-            // Even an empty chunk keeps the connection from timing out. The response starts only when a record has
-            // shown that the user may read the topic.
+            // A partition has ended, or some time has passed. Even an empty chunk keeps the connection from timing out.
+            // `matcher.records` counts all records read, matching or not. The first chunk starts the response, so it
+            // waits until one of them has shown that the user may read the topic.
             Event::Finished(_) | Event::Progress => matcher.records > 0,
         };
         if is_due {

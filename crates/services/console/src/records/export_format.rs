@@ -47,8 +47,8 @@ impl Format {
             Format::JsonLines if columns.is_empty() => json_line(record, mark, parts) + "}\n",
             Format::JsonLines => format!("{},\"columns\":{}}}\n", json_line(record, mark, parts), fields.json(columns)),
             Format::Csv => {
-                // The second value of a cell, which says whether it got an apostrophe against formulas, has no column
-                // here.
+                // `cell` also returns whether it has added an apostrophe against formulas. A chosen column has no
+                // encoding column that could say so.
                 let chosen: String = columns.iter().map(|column| format!(",{}", fields.cell(column).0)).collect();
                 csv_line(record, mark, parts) + &chosen + "\r\n"
             }
@@ -56,7 +56,8 @@ impl Format {
     }
 }
 
-/// The object without its closing brace.
+/// The record as a JSON object without its closing brace, so that the caller can append the chosen columns.
+/// `mark` and `parts` are as in `Format::line`.
 fn json_line(record: &ConsumerRecord, mark: Mark, parts: &[Decoded; 2]) -> String {
     let timestamp_type = match record.timestamp_type {
         TimestampType::CreateTime => "CreateTime",
@@ -69,7 +70,9 @@ fn json_line(record: &ConsumerRecord, mark: Mark, parts: &[Decoded; 2]) -> Strin
         record.offset,
         record.timestamp_ms,
     );
-    // A part that was not decoded has its own bytes. For a decoded one, `or(None)` gives the text or the JSON.
+    // A part's `outcome` is `None` if no decoder applies to it, and otherwise an error or what has decoded it: a chosen
+    // decoder that gives text or JSON, or a schema from the registry. `or(None)` gives the decoded text or JSON.
+    // `json_bytes` gives null, a string, or `{"base64": …}` for bytes that are not UTF-8.
     for ((name, raw), part) in [("key", &record.key), ("value", &record.value)].into_iter().zip(parts) {
         line += &match &part.outcome {
             None => format!(r#","{name}":{}"#, json_bytes(raw.as_deref())),

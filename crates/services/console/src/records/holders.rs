@@ -1,5 +1,6 @@
-//! Who holds the slots of the searches. There are only two, and an export can keep one for an hour. So a user who gets
-//! none learns whom to ask, and the log names the statement or the topic of long work.
+//! Who holds the *slots* of the searches: the permits that limit how many run at once. There are only two, and an
+//! export can keep one for an hour. So a user who gets none learns whom to ask, and the log names the SQL statement or
+//! the topic of long work.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
@@ -40,6 +41,7 @@ impl Holding {
         let user = context.user().map(str::to_owned);
         let address = context.address();
         let holder = Arc::new(Holder { user: user.clone(), address, activity, since: Instant::now() });
+        // `shared` returns the console's only value of this type, which all sessions see.
         let holders = context.shared::<Holders>();
         let mut holders = holders.0.lock();
         // The list has weak references, so a dropped holding leaves a dead entry until here.
@@ -63,13 +65,14 @@ impl Drop for Holding {
     }
 }
 
-/// Names the holders, with a space before it. It has no statement and no topic, which the reader may not be allowed
-/// to see.
+/// The text that names the holders in the error for a user who gets no slot. It starts with a space, or is empty if
+/// there are no holders. It has no statement and no topic, which the user may not be allowed to see.
 pub(super) async fn sentence(context: &Context) -> String {
     let holders: Vec<Arc<Holder>> = context.shared::<Holders>().0.lock().iter().filter_map(Weak::upgrade).collect();
     if holders.is_empty() {
         return String::new();
     }
+    // The permission takes a request to the cluster, so it is checked only if there is another user to name.
     let has_others = holders.iter().any(|holder| holder.user.as_deref() != context.user());
     let names_others = has_others && may_describe_cluster(context).await;
 

@@ -20,7 +20,8 @@ const MAX_SOURCES: usize = 100;
 const MAX_LOOKUPS: usize = 100;
 /// The default of `errors.deadletterqueue.topic.name.prefix`.
 const DEAD_LETTER_PREFIX: &str = "dlq.";
-/// Marks the dead letter of a dead letter, whatever has become of the topic in between.
+/// Lists the dead letter topics that a record has come through. It marks the dead letter of a dead letter, even if such
+/// a topic has been deleted or reconfigured since.
 const PATH_HEADER: &str = "vltava.dlq.path";
 
 /// The topics that records come from. `None` stands for any topic.
@@ -28,10 +29,36 @@ type Sources = Option<BTreeSet<String>>;
 
 /// The dead letter topics of all connectors that any user has seen. This only ever hides more, so users can share it.
 #[derive(Default)]
-struct ConnectorTopics(Mutex<BTreeMap<String, Sources>>);
+struct ConnectorTopics(Mutex<DeadLetterTopics>);
+
+/// The sources of each dead letter topic.
+#[derive(Clone, Default)]
+struct DeadLetterTopics {
+    sources: BTreeMap<String, Sources>,
+    /// A topic did not fit, so every unlisted topic may hold dead letters from any topic.
+    is_incomplete: bool,
+}
+
+impl DeadLetterTopics {
+    /// The sources of a topic, which start empty. `None` if the topic is new and does not fit.
+    fn entry(&mut self, topic: &str) -> Option<&mut Sources> {
+        if self.sources.len() >= MAX_TOPICS && !self.sources.contains_key(topic) {
+            self.is_incomplete = true;
+            return None;
+        }
+        Some(self.sources.entry(topic.to_owned()).or_insert(Some(BTreeSet::new())))
+    }
+
+    /// `None` if no known connector writes dead letters to the topic.
+    fn get(&self, topic: &str) -> Option<&Sources> {
+        const ANY_TOPIC: &Sources = &None;
+        self.sources.get(topic).or(self.is_incomplete.then_some(ANY_TOPIC))
+    }
+}
 
 /// Reads the connectors, if a rule applies to the user. Call it before [`Scope::of`].
 pub(super) async fn learn(context: &Context) {
+    // `None` stands for any topic.
     if !context.config().masking.hides(context.principal(), None) {
         return;
     }
@@ -40,8 +67,8 @@ pub(super) async fn learn(context: &Context) {
     let known = context.shared::<ConnectorTopics>();
     let mut known = known.0.lock();
     for configured in connectors.iter().map(|connector| &connector.configured) {
-        let Some(topic) = configured.dead_letters.as_ref().filter(|_| known.len() < MAX_TOPICS) else { continue };
-        let sources = known.entry(topic.clone()).or_insert(Some(BTreeSet::new()));
+        let Some(topic) = configured.dead_letters.as_ref() else { continue };
+        let Some(sources) = known.entry(topic) else { continue };
         // Sources are only ever added. They become `None`, which is any topic, if a connector's topics are not all
         // known, or if there are too many.
         let union = sources.as_ref().zip(configured.all()).map(|(old, new)| old | new);
@@ -54,7 +81,7 @@ pub(super) async fn learn(context: &Context) {
 pub(super) struct Scope {
     rules: MaskingRules,
     topic: String,
-    connector_topics: BTreeMap<String, Sources>,
+    connector_topics: DeadLetterTopics,
 }
 
 impl Scope {
@@ -91,7 +118,8 @@ impl Masker {
         Masker { scope, admin, decoding, is_indirect: BTreeMap::new(), last: None }
     }
 
-    /// Returns whether the record has changed.
+    /// Masks a record, and returns whether it has changed. In Connect's status topic, this also hides the texts that
+    /// can quote a record.
     pub(super) async fn apply(&mut self, record: &mut ConsumerRecord) -> bool {
         if is_connect_status(record) {
             // `|` does not short-circuit, so both masks are applied.
@@ -114,8 +142,8 @@ impl Masker {
         }
     }
 
-    /// The topics that a record was copied from. The set is empty for a record that is no dead letter. `None` means
-    /// that they cannot be told, so all rules apply.
+    /// The topics that a record was copied from. The set is empty for a record that is no dead letter, which is the
+    /// copy of a record that could not be processed. `None` means that they are unknown, so all rules apply.
     async fn sources(&mut self, record: &ConsumerRecord) -> Sources {
         if record.headers.iter().any(|header| header.key == PATH_HEADER) {
             return None;
@@ -146,7 +174,7 @@ impl Masker {
         if let Some(known) = self.is_indirect.get(topic) {
             return *known;
         }
-        let is_known = topic.starts_with(DEAD_LETTER_PREFIX) || self.scope.connector_topics.contains_key(topic);
+        let is_known = topic.starts_with(DEAD_LETTER_PREFIX) || self.scope.connector_topics.get(topic).is_some();
         if is_known || self.is_indirect.len() >= MAX_LOOKUPS {
             return true;
         }
@@ -179,5 +207,18 @@ mod tests {
     fn a_source_whose_configuration_cannot_be_read_counts_as_a_dead_letter_topic() {
         assert!(may_hold_dead_letters(None));
         assert!(!may_hold_dead_letters(Some(Vec::new())));
+    }
+
+    #[test]
+    fn a_dead_letter_topic_beyond_the_limit_can_have_any_source() {
+        let mut known = DeadLetterTopics::default();
+        for number in 0..MAX_TOPICS {
+            assert!(known.entry(&number.to_string()).is_some());
+        }
+        assert!(known.entry("0").is_some());
+        assert_eq!(known.get("further"), None);
+
+        assert!(known.entry("further").is_none());
+        assert_eq!(known.get("further"), Some(&None));
     }
 }

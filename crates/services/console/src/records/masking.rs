@@ -112,7 +112,8 @@ impl Rule {
 
     /// Reads the keys `masking.NAME.*` of one rule.
     fn read(keys: &Properties, name: &str) -> Result<Rule, ConfigError> {
-        // This reads one comma-separated list and checks each item. Only the two lists of principals may be empty.
+        // This reads the comma-separated list of one setting, and checks each item with `is_valid`. `expected`
+        // describes a valid item for the error. Only the two lists of principals may be empty.
         let items = |setting: &str, expected: &str, is_valid: &mut dyn FnMut(&str) -> bool| {
             let key = format!("masking.{name}.{setting}");
             let items = list(keys, &key);
@@ -125,12 +126,14 @@ impl Rule {
             }
         };
 
+        // A `*` at the end makes a topic or a principal a prefix. The stem is the item without it.
         let stem = |item: &str| item.strip_suffix('*').unwrap_or(item).to_owned();
         // `.*` would pass as a prefix, but is a regular expression that would not match as intended.
         let mut is_topic = |item: &str| {
             item != ".*" && stem(item).chars().all(|char| char.is_ascii_alphanumeric() || "._-".contains(char))
         };
-        // A second `User:` or a semicolon means that several principals are not separated by commas.
+        // An item must start with `User:`. A second `User:` or a semicolon means that several principals are not
+        // separated by commas. A `*` before the end would not work as a wildcard.
         let mut is_principal = |item: &str| item.rfind("User:") == Some(0) && !stem(item).contains(['*', ';']);
 
         let mut mask = Mask::default();
@@ -200,6 +203,8 @@ impl Mask {
         // Each part becomes its masked JSON, or the mask alone if it cannot be masked field by field.
         let mut has_changed = false;
         for ((part, decoded), paths) in [&mut record.key, &mut record.value].into_iter().zip(decoded).zip(&self.paths) {
+            // `or` gives the decoded JSON, or else the record's own bytes. A null part and one without paths stay as
+            // they are.
             let Some(bytes) = decoded.or(part.as_deref()).filter(|_| !paths.is_empty()) else { continue };
             let whole = if let Some(Err(_)) = decoded.outcome { UNDECODED_MASK } else { MASK };
             let masked = Some(mask_json(bytes, paths).map_or(whole.into(), Bytes::from));
@@ -230,8 +235,8 @@ pub(super) fn decode(masked: &[u8], out: &mut Vec<u8>) -> Result<Origin, String>
     }
 }
 
-/// `None` if all of it must be hidden.
-/// Otherwise this returns the JSON with the mask in place of each value that a path selects.
+/// The JSON with the mask in place of each value that a path selects. `None` if all of it must be hidden: it is not a
+/// valid JSON object or array, it exceeds a limit, or a path selects the whole.
 fn mask_json(bytes: &[u8], paths: &[Vec<String>]) -> Option<String> {
     let text = str::from_utf8(bytes).ok().filter(|text| text.len() <= MAX_JSON_BYTES && is_container(text))?;
     let mut masked = String::new();

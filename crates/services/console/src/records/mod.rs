@@ -53,6 +53,7 @@ pub(crate) use self::slots::start_thread;
 pub(crate) use self::slots::{Slot, acquire_search};
 use crate::frame::{Route, url};
 
+/// `Route::change` is a POST that read-only mode rejects. `Route::check` is a POST that changes nothing.
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get("/records", topics::show),

@@ -83,23 +83,28 @@ pub(super) async fn verify(context: &Context, mut letters: Vec<&mut DeadLetter>)
         }
     };
     if tokio::time::timeout(context.config().timeout, all).await.is_err() {
+        // `missing` adds the sentence to the page's notice about missing information.
         context.missing("The check of the original records has timed out, so a link may lead to another record.");
     }
 }
 
 /// Reads the originals of the letters that name `topic`, and sets their `is_gone` and `warning`.
+/// A letter is a record in a dead letter topic, and its headers name the position of the failed record, its original.
 async fn verify_topic(context: &Context, topic: &str, letters: &mut [&mut DeadLetter]) -> Result<(), Error> {
-    // An empty form and the default scope mean automatic decoding, and all offsets of all partitions.
+    // An empty form and the default scope mean automatic decoding, and all offsets of all partitions. `extent.ranges`
+    // has the offsets that each partition still has.
     let source = Source::of(context, IsolationLevel::ReadUncommitted, View::of(context, topic, &mut Form::default()))?;
     let extent = source.extent(Scope::default()).await?;
     let ids = topic_ids(&source.admin, topic).await;
 
     let mut offsets: BTreeMap<i32, BTreeSet<i64>> = BTreeMap::new();
     for letter in letters.iter_mut().filter(|letter| letter.topic == topic) {
+        // A letter whose headers lack the position, or whose partition has no known range, stays as it is.
         let Some((partition, offset)) = letter.partition.zip(letter.offset) else { continue };
         let Some(range) = extent.ranges.get(&partition) else { continue };
         letter.is_gone = !range.contains(&offset);
-        // Only a share group's letters identify their original.
+        // Only a share group's letters have the topic id, leader epoch and content with which the record can be
+        // compared. Those of Connect have no `group`.
         if !letter.is_gone && letter.group.is_some() {
             offsets.entry(partition).or_default().insert(offset);
         }
@@ -111,8 +116,10 @@ async fn verify_topic(context: &Context, topic: &str, letters: &mut [&mut DeadLe
     }
 
     while let Some(event) = reader.next().await {
+        // The other events report progress or read errors. A letter whose record is not read gets no warning.
         let Event::Record(found) = event else { continue };
-        // A letter and its original can have different masks, so the content is compared only if none applies.
+        // A letter and its original can have different masks, so the content is compared only if no masking rule
+        // applies to the user (`view.scope`) and the reader has hidden no secret.
         let is_comparable = source.view.scope.is_none() && !reader.has_masked;
         let content = is_comparable.then(|| hash([&found.key, &found.value]));
         let position = (Some(found.partition.partition), Some(found.offset));

@@ -91,23 +91,29 @@ pub(super) async fn submit(context: Context) -> Outcome {
     process(context, true).await
 }
 
-/// Encodes the form's record, and with `sends` also produces it. If it was not sent, the form is shown again.
+/// Encodes the form's record, and with `sends` also produces it. The response is a redirect to the new record, or else
+/// the form again, with its errors or with the sizes of the key and the value. `reject` and `fail` add an error to a
+/// field or to the whole form, and a form with an error is not sent.
 async fn process(context: Context, sends: bool) -> Outcome {
-    // The slot limits how many pages of records the node handles at once.
+    // The slot limits how many pages of records the user and the node have in progress. The wait can fail with 503.
     let _slot = slots::acquire(&context, Kind::Page).await?;
     let Page { topic, mut form, .. } = Page::new(&context, context.form());
     let partition_count = source::partitions(&context.admin(), &topic).await?.len();
+    // A request for a sample only fills in the key or the value with an example of its schema.
     let sampled = PARTS.into_iter().find(|part| *part == form.get("sample"));
     if let (Some(part), Some(registry)) = (sampled, context.registry()?) {
         fill_sample(&context, &registry, &mut form, part).await;
         return Page::new(&context, form).respond(&context);
     }
 
+    // An empty field gives `None`, and the producer then chooses the partition.
     let partition = form.number("partition");
     source::check_partition(partition, partition_count).unwrap_or_else(|error| form.reject("partition", error));
 
+    // A warning says that encoding with a schema has changed a value. Each starts with a space.
     let mut warnings = String::new();
-    // An empty field is a null key, unless the user has chosen an empty one.
+    // An empty field is a null key, unless the user has chosen an empty one. `raw` is a field as it was typed, and
+    // `get` trims it, so a key may consist of white space.
     let key = if form.raw("key").is_empty() && !form.is_checked("empty_key") {
         None
     } else {
@@ -129,12 +135,13 @@ async fn process(context: Context, sends: bool) -> Outcome {
     let value = value.as_deref();
     let record = ProducerRecord { partition, key, value, headers: &headers, ..ProducerRecord::to(&topic) };
 
-    // The page returns the warnings that it has shown in the hidden field `warned`. New ones stop the record once. A
-    // request without that field is not stopped.
+    // The form posts the warnings that it has shown in the hidden field `warned`. If these differ, the record is not
+    // sent, so that the user sees them first. A request without that field is not stopped.
     if sends && !warnings.is_empty() && form.fields().any(|(field, shown)| field == "warned" && shown != warnings) {
         form.fail(format!("Nothing was sent.{warnings} Produce again to accept this."));
     }
-    // The warnings count as shown if the verdict or the error of the whole form, whose field name is empty, has them.
+    // The page shows the warnings in the verdict of a valid form, or in the error of the whole form, whose field name
+    // is empty. With only errors of fields, it does not show them, so they are not marked as shown.
     form.set("warned", if form.is_valid() || form.error("").is_some() { &warnings } else { "" });
     if sends && let Some(redirect) = send(&context, &mut form, record, &warnings).await? {
         return Ok(redirect);

@@ -30,7 +30,7 @@ const MAX_LISTED_MESSAGES: usize = 200;
 const TITLE: &str = "Decode with a Protobuf file";
 const PARTS: [(&str, &str); 2] = [("value", "Values"), ("key", "Keys")];
 
-/// The hash, the schema and the size of the text.
+/// The uploads, the most recently used first. Each has its hash, its schema and the size of its text.
 #[derive(Default)]
 pub(super) struct Uploads(Mutex<VecDeque<(String, Schema, usize)>>);
 
@@ -60,8 +60,9 @@ impl Uploads {
             .collect()
     }
 
-    /// Compiles the files, and returns the name of the decoder. By default that is the first message of a file that no
-    /// other one imports.
+    /// Compiles and stores the files, and returns the decoder's name, `HASH.MESSAGE`. Each of `files` is a file's name
+    /// with its text. `message` is the type that the user has chosen. By default it is the first message of a file that
+    /// no other one imports. An error is a text for the form.
     fn add(&self, mut files: Vec<ResolvedReference>, message: Option<&str>) -> Result<String, String> {
         let size: usize = files.iter().map(|file| file.text.len()).sum();
         if size > MAX_UPLOAD_BYTES || files.len() > MAX_FILES {
@@ -77,8 +78,10 @@ impl Uploads {
         });
         let main = files.pop().ok_or("Choose a file, or paste its text.")?;
 
+        // Files that the main one does not import, directly or through others, are dropped.
         let mut references = Vec::new();
         resolve(&main.text, &mut files, &mut references);
+        // An invisible character is a likely cause of a syntax error, so the message names the first one.
         let schema = Schema::parse(SchemaType::Protobuf, &main.text, &references).map_err(|error| {
             format!("{error}{}", [&main].into_iter().chain(&references).find_map(invisible).unwrap_or_default())
         })?;
@@ -175,7 +178,7 @@ pub(super) async fn upload(context: Context) -> Outcome {
     });
     match added.await.unwrap_or_else(|error| Err(error.to_string())) {
         Ok(decoder) => {
-            // The user returns to the list, with the new decoder for the keys or for the values.
+            // The user returns to the list, with the new decoder in `key_as` (index 0) or in `value_as`.
             context.redirect(page.list.with(DECODER_FIELDS[usize::from(page.form.get("part") != "key")], decoder), "")
         }
         Err(error) => {

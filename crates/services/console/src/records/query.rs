@@ -33,7 +33,9 @@ const FIELDS: [&str; 14] = [
 
 #[derive(Clone)]
 pub(super) struct Query {
+    /// How the records are decoded and shown.
     pub(super) view: Arc<View>,
+    /// The selected partition and range of times. What is not set does not limit the records.
     pub(super) scope: Scope,
     pub(super) filter: Filter,
     /// The direction in which the list runs.
@@ -50,7 +52,8 @@ pub(super) struct Query {
 }
 
 impl Query {
-    /// Reads the form, and records its errors in it.
+    /// Reads the form, and records its errors in it. It returns a query even then, so the caller must check the form.
+    /// `form.number` returns `None` for an empty field, and also rejects one that is no number.
     pub(super) fn read(context: &Context, form: &mut Form) -> Query {
         let scope = Scope {
             partition: form.number("partition"),
@@ -87,7 +90,8 @@ impl Query {
 
     /// The query of a request that has no form to show errors in, with the offsets that it covers.
     pub(super) async fn resolve(context: &Context) -> Result<(Query, Source, Extent), Error> {
-        // The masks of dead letters depend on the connectors' configurations, which this reads.
+        // Masking rules hide parts of records, and a dead letter has those of its source topic. This reads the
+        // connectors' configurations, which show those topics.
         super::mask_scope::learn(context).await;
         let mut form = context.form();
         let query = Query::read(context, &mut form);
@@ -157,6 +161,7 @@ fn read_filter(form: &mut Form) -> Filter {
     if !form.get("header").is_empty() {
         filter.require_header(form.get("header"));
     }
+    // `get` trims the text. The expression is parsed as it was typed.
     if !form.get("filter").is_empty()
         && let Err(error) = filter.require_expression(form.raw("filter"))
     {

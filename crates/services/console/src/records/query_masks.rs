@@ -10,18 +10,22 @@ use super::reader::Masks;
 use crate::connect::RecordMasker;
 use crate::frame::{Context, Error};
 
-/// Returns a function that creates the masks for each topic that the query reads. They hide Connect's secrets, and the
-/// fields that the masking rules name for this user.
+/// Returns a function that creates the masks for each topic that the query reads. A mask replaces parts of a record.
+/// These hide Connect's secrets, and the fields that the masking rules name for this user.
 pub(crate) async fn query_masks(context: &Context, admin: &Admin) -> Result<topic_sql::Masks, Error> {
-    // The masks of dead letters depend on the connectors' configurations, which this reads.
+    // A dead letter queue has records from other topics, whose rules must apply there too. `learn` reads the
+    // connectors' configurations to find these queues, and must run before `Scope::of`.
     mask_scope::learn(context).await;
-    // The topic is not known yet. `for_topic` sets it below.
+    // The scope selects the rules for a user and a topic, and is `None` if no rule applies to the user. The topic is
+    // not known yet, so `for_topic` sets it below.
     let scope = Scope::of(context, "");
     let secrets = RecordMasker::new(context);
+    // Records are decoded before their fields are masked. This is `None` if no Schema Registry is configured.
     let registry = context.registry()?.map(|client| Registry { client, runtime: Handle::current() });
     let admin = admin.clone();
 
     Ok(Box::new(move |topic| {
+        // The default decodes keys and values with the registry where they have its wire format.
         let decoding = || Decoding::new(registry.clone(), Default::default());
         let fields = scope.clone().map(|scope| Masker::new(scope.for_topic(topic), admin.clone(), decoding()));
         Box::new(Masks { secrets: secrets.clone(), fields })
@@ -29,6 +33,7 @@ pub(crate) async fn query_masks(context: &Context, admin: &Admin) -> Result<topi
 }
 
 impl topic_sql::Mask for Masks {
+    /// Returns whether the record was changed.
     fn apply<'a>(&'a mut self, record: &'a mut ConsumerRecord) -> LocalBoxFuture<'a, bool> {
         Box::pin(Masks::apply(self, record))
     }

@@ -49,8 +49,11 @@ impl Page {
     async fn new(source: &Source, record: &ConsumerRecord, has_masks: bool, form: Form) -> Page {
         // The mark says whether the record's transaction is aborted or still open.
         let mark = Transactions::default().mark(source, record).await;
+        // Headers have no decoder, so they are shown as their own bytes.
         let show = |bytes: Option<&[u8]>| Shown::new(bytes, &Decoded::default(), Detail::HEADER);
         let headers = record.headers.iter().take(MAX_SHOWN_HEADERS);
+        // `[true; 2]` decodes both the key and the value. The form's field `topic`, where a copy goes, starts as this
+        // topic.
         Page {
             topic: source.topic.to_string(),
             row: Row::with(record, mark, source.decoding().decode(record, [true; 2]).await, Detail::PAGE),
@@ -98,7 +101,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     let mut page = Page::new(&source, &record, has_masks, Form::default()).await;
     // For a dead letter, this checks that its offset in the source topic still holds the original.
     super::original::verify(&context, Vec::from_iter(page.row.dead_letter.as_deref_mut())).await;
-    // The page links to the letter's share group only if the user can open it.
+    // The page links to the letter's share group only if the user can open it. It has no topics to check.
     let group = page.row.dead_letter.as_ref().and_then(|letter| letter.group.clone());
     page.pages = Pages::find(&context, Default::default(), group.into_iter().collect()).await;
     context.page(&page.title(), &page)
@@ -137,6 +140,7 @@ pub(super) async fn resend(context: Context) -> Outcome {
     let value = record.value.as_deref();
     let copy = ProducerRecord { partition, key, value, headers: &headers, ..ProducerRecord::to(&topic) };
     let no_warnings = "";
+    // `send` returns `None` without sending if the form already has an error, such as the one about a header's name.
     if let Some(redirect) = produce::send(&context, &mut form, copy, no_warnings).await? {
         return Ok(redirect);
     }
@@ -157,22 +161,26 @@ pub(super) async fn read_unmasked(context: &Context) -> Result<(Source, Consumer
     }
 }
 
-/// The record that the request's path names, and whether secrets in it are hidden.
+/// The record that the request's path names, and whether secrets or masked fields in it are hidden. The `Source` reads
+/// and decodes the record's topic for this user.
 async fn read(context: &Context) -> Result<(Source, ConsumerRecord, bool), Error> {
     let (Ok(partition), Ok(offset)) = (context.name("partition").parse::<i32>(), context.name("offset").parse::<i64>())
     else {
         return Err(Error::not_found("The partition and the offset in the address must be numbers."));
     };
 
-    // The masks of dead letters depend on the connectors' configurations, which this reads.
+    // A mask hides fields of a topic's records from a user. Those of a connector's dead letters depend on the
+    // connectors' configurations, which this reads.
     super::mask_scope::learn(context).await;
     let mut form = context.form();
+    // The `View` has the user's choices, such as the decoders. The page also shows aborted and uncommitted records.
     let source = Source::of(context, IsolationLevel::ReadUncommitted, View::read(context, &mut form))?;
-    // A decoder that the node does not know is only a notice, and the record is decoded automatically.
+    // A decoder that the node does not know only adds a notice to the page, and the record is decoded automatically.
     for error in DECODER_FIELDS.iter().filter_map(|field| form.error(field)) {
         context.missing(error);
     }
 
+    // The extent has the topic's partition count, and the partition's log start and end offsets.
     let extent = source.extent(Scope { partition: Some(partition), ..Scope::default() }).await?;
     source::check_partition(Some(partition), extent.partition_count).map_err(Error::not_found)?;
     // A partition that exists has no range if its offsets could not be read.
@@ -195,6 +203,7 @@ async fn read(context: &Context) -> Result<(Source, ConsumerRecord, bool), Error
         match event {
             Event::Record(record) => return Ok((source, record, reader.has_masked)),
             Event::Failed(_, error) => return Err(error.into()),
+            // The record's batch is corrupt or exceeds the reader's limits.
             Event::Skipped(sentence) => return Err(Error::invalid(sentence)),
             Event::Finished(_) | Event::Progress => {}
         }

@@ -57,7 +57,7 @@ pub(super) struct Pager {
     query: Query,
     extent: Extent,
     direction: Direction,
-    /// The boundary in each partition at which the scan starts.
+    /// Where the scan starts. A cursor has an offset for each partition: the boundary between older and newer records.
     start: Cursor,
     total_offsets: u64,
     pub(super) scan: Scan,
@@ -70,7 +70,8 @@ impl Pager {
         let (direction, mut start) = query.paging.take().unwrap_or((query.order, Cursor::new()));
         // An unavailable partition keeps its position for later pages.
         start.retain(|partition, _| extent.ranges.contains_key(partition) || extent.failures.0.contains_key(partition));
-        // A cursor from an old link may lie outside the log, so it is clamped.
+        // A partition that the cursor lacks starts at its origin, where the first page starts. A cursor from an old
+        // link may lie outside the log, so it is clamped.
         let ranges = extent.ranges.iter().map(|(partition, offsets)| {
             let at = start.entry(*partition).or_insert_with(|| query.origin(offsets));
             *at = (*at).clamp(offsets.start, offsets.end);
@@ -83,29 +84,33 @@ impl Pager {
         Pager { admin, query, extent, direction, start, total_offsets: scan.unread(), scan }
     }
 
-    /// What the scan has found so far.
+    /// Builds the page from what the scan has found so far.
     /// `is_complete` says whether the scan has filled the page or reached the end.
     pub(super) async fn results(&mut self, is_complete: bool) -> Result<Results, Error> {
         let mut rows = self.scan.rows().await;
         // A missing Read permission fails the page. Other failures are warnings.
         self.scan.failures.check_access()?;
-        // A dead letter whose original is deleted gets no link to it.
+        // A row can be a dead letter: a copy of a record that could not be processed, which names its original. If that
+        // is deleted, the row gets no link to it.
         super::original::mark_gone(&self.admin, &mut rows).await;
         // The scan for a previous page runs against the order of the list.
         if self.direction != self.query.order {
             rows.reverse();
         }
 
-        // A partition that the scan could not read stays at its start.
+        // The cursor at which the scan has stopped. A partition that it could not read stays at its start.
         let mut end = self.start.clone();
         end.extend(self.scan.cursor());
         let mut warnings = self.scan.warnings();
+        // The doubts are warnings about times in the query that the user has probably not meant.
         warnings.extend_from_slice(&self.query.doubts);
 
+        // The page lies between these two cursors, and each link continues beyond one of them.
         let [lower, upper] = if self.direction == Direction::Older { [&end, &self.start] } else { [&self.start, &end] };
         let older = self.link(Direction::Older, lower, &mut warnings);
         let newer = self.link(Direction::Newer, upper, &mut warnings);
         let onward = if self.direction == Direction::Older { &older } else { &newer };
+        // With a time range, empty offset ranges do not show that the partitions have no records.
         let has_time = self.query.scope.since_ms.or(self.query.scope.until_ms).is_some();
         Ok(Results {
             view: self.query.view.clone(),

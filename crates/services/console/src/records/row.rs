@@ -132,7 +132,7 @@ fn header_preview(record: &ConsumerRecord) -> String {
 
 /// Replaces what a browser would not show, so that two keys that differ also look different.
 fn visible(text: &str) -> String {
-    // Only leading and trailing spaces are replaced.
+    // `inner` is the byte range without the leading and trailing spaces. Only those outside it are replaced.
     let inner = text.len() - text.trim_start_matches(' ').len()..text.trim_end_matches(' ').len();
     let mut shown = String::new();
     for (at, character) in text.char_indices() {
@@ -196,6 +196,7 @@ impl Shown {
         match &decoded.outcome {
             None => {}
             Some(Err(reason)) => shown.reason = Some(format!("Not decoded: {reason}.")),
+            // The user has chosen the decoder with this name.
             Some(Ok(Origin::Json(name) | Origin::Text(name))) => shown.format = name,
             Some(Ok(Origin::Registry(id, schema_type))) => {
                 shown.format = match schema_type {

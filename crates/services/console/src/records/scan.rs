@@ -247,8 +247,10 @@ impl Scan {
         self.lanes.values().map(|lane| lane.unread.end.abs_diff(lane.unread.start)).fold(0, u64::saturating_add)
     }
 
-    /// The matches so far, in the direction of the scan. A record that was deleted since it matched is left out.
+    /// The rows to display for the matches so far, in the direction of the scan. It fetches only the records whose rows
+    /// no earlier call has loaded. A record that was deleted since it matched is left out.
     pub(super) async fn rows(&mut self) -> Vec<Row> {
+        // `rank` is its own inverse, so here it turns a rank back into an offset.
         let wanted: Vec<_> = self.hits.iter().map(|hit| (hit.partition, self.direction.rank(hit.offset))).collect();
         self.rows.retain(|position, _| wanted.contains(position));
         let mut missing: BTreeMap<i32, Vec<Range<Offset>>> = BTreeMap::new();
@@ -269,7 +271,7 @@ impl Scan {
             match event {
                 Event::Record(record) => {
                     // The mark says whether the record's transaction is aborted or still open. `[true; 2]` decodes both
-                    // the key and the value.
+                    // the key and the value. The view has the display settings, such as the columns and what to mask.
                     let mark = transactions.mark(&self.source, &record).await;
                     let row = Row::new(
                         &record,
@@ -309,8 +311,7 @@ impl Lane {
         self.window.offsets.clone()
     }
 
-    /// Returns the matches of the window.
-    /// Its offsets then count as read.
+    /// Returns the matches of the window, whose offsets then count as read.
     fn close_window(&mut self, partition: i32, direction: Direction) -> Vec<Hit> {
         let mut window = std::mem::take(&mut self.window);
         match direction {

@@ -33,11 +33,12 @@ impl Mode {
     }
 }
 
-/// The results so far, and whether they are the last.
+/// The results so far, and whether the search has ended.
 type Snapshot = (Results, bool);
 
-/// Starts the search on one of the node's slots for searches. The stream has a snapshot after each interval, or with
-/// `Mode::Waiting` only the last.
+/// Starts the search on one of the slots that limit how many searches run at once. `source` is the topic with the
+/// user's clients, and `extent` has the offsets that the search may read. The stream has a snapshot after each
+/// interval, or with `Mode::Waiting` only the last. Dropping the stream stops the search.
 pub(super) async fn start(
     context: &Context,
     source: Source,
@@ -45,13 +46,14 @@ pub(super) async fn start(
     extent: Extent,
     mode: Mode,
 ) -> Result<BoxStream<'static, Result<Snapshot, Error>>, Error> {
+    // `slots::spawn` passes `source` to the job, and turns what the job sends to `output` into the stream.
     let job: Job<Snapshot> = Box::new(move |source, output| {
         Box::pin(async move {
             let mut pager = Pager::new(source, query, extent);
             let deadline = Instant::now() + mode.time_limit();
             loop {
-                // The scan continues where its last run has stopped. It is complete when the page is full or nothing is
-                // left to read.
+                // The scan runs for one interval, and continues where it has stopped. It is complete when it has found
+                // one page of matching records or nothing is left to read.
                 let is_complete = pager.scan.run(PROGRESS_INTERVAL).await;
                 let is_last = is_complete || Instant::now() >= deadline;
                 if is_last || mode == Mode::Streaming {

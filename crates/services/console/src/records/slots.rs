@@ -112,7 +112,8 @@ impl<T> Output<T> {
 
 pub(super) type Job<T> = Box<dyn for<'a> FnOnce(Source, &'a Output<T>) -> LocalBoxFuture<'a, Result<(), Error>> + Send>;
 
-/// Runs a job on a thread of its own. The job is dropped when the stream is, or when the session ends. A job that does
+/// Takes a slot, runs a job on a thread of its own, and returns the stream of its output. `source` has the topic and
+/// the user's clients. The job is dropped when the stream is, or when the user's login session ends. A job that does
 /// not complete ends the stream with an error.
 pub(super) async fn spawn<T: Send + 'static>(
     context: &Context,
@@ -128,6 +129,7 @@ pub(super) async fn spawn<T: Send + 'static>(
     let client = context.client_config();
     let ended = context.ended();
     let timeout = context.config().timeout.max(REQUEST_TIMEOUT);
+    // With a capacity of 1, a slow browser slows the job down, and the output does not accumulate.
     let (sender, mut items) = mpsc::channel(1);
     let (finish, finished) = oneshot::channel();
 
@@ -145,6 +147,7 @@ pub(super) async fn spawn<T: Send + 'static>(
                 // The stream was dropped, so nobody waits for a result.
                 () = output.0.closed() => Ok(()),
             };
+            // The slot is free before the stream ends, so the browser's next request can take it.
             drop(permit);
             // The browser may have left.
             let _ = finish.send(result);
@@ -154,8 +157,8 @@ pub(super) async fn spawn<T: Send + 'static>(
     start_thread("console-scan", Box::new(work))
         .map_err(|error| Error::unavailable(format!("Cannot start a thread for the scan: {error}")))?;
 
-    // After the items, the stream has the job's error if there is one. The result is missing if the thread has ended
-    // without sending it.
+    // After the items, the stream has the job's error if there is one. The result is missing if the thread has panicked
+    // or could not start its runtime.
     let failure = stream::once(finished).filter_map(|result| {
         ready(result.unwrap_or_else(|_| Err(Error::unavailable("The scan failed. See the node's log."))).err().map(Err))
     });

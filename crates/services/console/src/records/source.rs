@@ -15,7 +15,7 @@ use super::view::View;
 use crate::connect::RecordMasker;
 use crate::frame::{Context, Error};
 
-/// The partitions that a message lists by number.
+/// The maximum number of partitions that a message lists by number, and of the causes that get a message.
 const MAX_LISTED_PARTITIONS: usize = 8;
 
 /// A topic with the clients of the user who reads it.
@@ -95,6 +95,8 @@ impl Source {
         // Masking always decodes automatically, because a user who chooses the decoder would also choose the names of
         // the fields.
         let decoding = || Decoding::new(self.registry.clone(), Default::default());
+        // The view's `scope` is not this module's `Scope`. It selects the masking rules, and is `None` if none applies
+        // to the user.
         let fields = self.view.scope.clone().map(|scope| Masker::new(scope, self.admin.clone(), decoding()));
         let ranges = record_filter::reader::Reader::new(self.admin.clone(), self.topic.clone(), self.isolation);
         Reader::new(ranges, Masks { secrets: self.masker.clone(), fields })
@@ -124,6 +126,8 @@ impl Source {
         // no record is that recent: the end then stays, and the start moves to the end.
         self.narrow(&mut extent, OffsetSpec::Latest, |range, end| range.end = end.unwrap_or(0)).await;
         if let Some(until_ms) = scope.until_ms {
+            // The search finds the first record at or after a time, so adding 1 keeps the records of `until_ms` in the
+            // range.
             let spec = OffsetSpec::Timestamp(until_ms.saturating_add(1));
             self.narrow(&mut extent, spec, |range, end| range.end = range.end.min(end.unwrap_or(Offset::MAX))).await;
         }

@@ -43,20 +43,25 @@ pub(super) fn link(query: &Query) -> Link {
 pub(super) async fn events(context: Context) -> Outcome {
     let (query, source, _) = Query::resolve(&context).await?;
     let job: Job<Event> = Box::new(move |source, output| Box::pin(follow(source, query, output)));
+    // The job runs on a thread of its own. It is dropped with the stream, or when the session ends.
     let events = slots::spawn(&context, Kind::Tail, source, job).await;
     Ok(search::respond(&context, events))
 }
 
-/// Runs the rounds until an error occurs or the job is dropped.
+/// Runs the rounds until an error occurs or the job is dropped. `source` is the topic with the user's clients, and
+/// `query` has the parameters of the URL.
 async fn follow(source: Source, mut query: Query, output: &Output<Event>) -> Result<(), Error> {
+    // A tail keeps the query's partition, but not its time range.
     let scope = Scope { partition: query.scope.partition, ..Scope::default() };
     // `seen` has the offset in each partition up to which the tail has come. A resumed tail gets it from the URL.
     let mut seen = query.paging.take().map(|(_, cursor)| cursor).unwrap_or_default();
+    // The matcher decodes the records, and decides which of them pass the filter.
     let mut matcher = Matcher::new(&source, query.filter.clone(), scope);
     let mut initial_partition_count = None;
     let mut reported_warnings = None;
 
     loop {
+        // `extent` looks up the current offset range of each partition, and has the failures of single partitions.
         let extent = source.extent(scope).await?;
         let first_added_partition = *initial_partition_count.get_or_insert(extent.partition_count);
         let ranges = extent.ranges.iter().map(|(partition, offsets)| {
@@ -69,15 +74,18 @@ async fn follow(source: Source, mut query: Query, output: &Output<Event>) -> Res
         let mut scan = Scan::new(source.clone(), matcher, ranges.collect(), Direction::Older, MAX_RECORDS_PER_ROUND);
         scan.failures = extent.failures;
         let has_news = scan.unread() > 0;
+        // `run` returns false if its time has ended before the round is complete.
         if !scan.run(MAX_ROUND_DURATION).await {
             // The time may have ended during a fetch. Its records are here now, and must not count as skipped.
             scan.run(Duration::ZERO).await;
         }
 
         let mut rows = scan.rows().await;
-        // A dead letter whose original is deleted gets no link to it.
+        // A dead letter links to the record that has failed, unless that one is deleted.
         super::original::mark_gone(&source.admin, &mut rows).await;
+        // `remaining` counts the offsets that this round has not covered. The next round starts after them.
         let round = Round { view: &query.view, rows, skipped_offsets: scan.remaining() };
+        // A missing ACL on the topic ends the tail. The failures of single partitions do not.
         scan.failures.check_access()?;
         seen.extend(extent.ranges.iter().map(|(partition, offsets)| (*partition, offsets.end)));
 

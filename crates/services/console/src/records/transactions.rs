@@ -67,8 +67,9 @@ impl Transactions {
     }
 }
 
-/// The offsets of the records of one response, and the offset after them. That is `start` only at the end of the log.
-/// Returns `None` if a request fails, or if the responses stay empty.
+/// Fetches once from `start`, and returns the offsets of the response's records, and the offset after them. That is
+/// `start` only at the end of the log, which for `ReadCommitted` is the last stable offset. Returns `None` if a request
+/// fails, or if the responses stay empty.
 async fn read(
     source: &Source,
     partition: &TopicPartition,
@@ -78,6 +79,7 @@ async fn read(
     for _ in 0..MAX_EMPTY_RESPONSES {
         let mut fetched = source.admin.fetch_records(&[(partition.clone(), start)], FETCH_BYTES, isolation).await;
         let mut records = fetched.remove(partition)?.ok()?;
+        // The iteration fails at a batch that exceeds these limits or is corrupt. The result then ends before it.
         records.limit_decompression(MAX_DECOMPRESSED_BYTES);
         records.limit_headers(MAX_HEADERS);
         let offsets = records.by_ref().map_while(|record| Some(record.ok()?.offset)).collect();

@@ -16,12 +16,15 @@ const MAX_COLUMNS: usize = 12;
 
 pub(super) struct View {
     pub(super) topic: String,
+    /// The values of `DECODER_FIELDS` as the URL has them. An empty one selects the automatic decoder.
     decoders: [String; 2],
     pub(super) choices: [Choice; 2],
     pub(super) columns: Vec<Column>,
     pub(super) is_expanded: bool,
     /// What the topic's own rules hide.
     pub(super) mask: Option<Mask>,
+    /// Selects the masking rules for each record, including those of the topic that a dead letter was copied from.
+    /// `None` if no rule applies to the user.
     pub(super) scope: Option<Scope>,
 }
 
@@ -31,11 +34,14 @@ impl View {
         View::of(context, context.name("topic"), form)
     }
 
-    /// The same for another topic than that of the request's path.
+    /// The view of `topic`, from the URL's parameters in `form`. An invalid parameter gets an error in the form, and
+    /// its default in the view.
     pub(super) fn of(context: &Context, topic: &str, form: &mut Form) -> Arc<View> {
+        // The mask has the console's rules that hide parts of this topic's records from this principal. It is `None` if
+        // no rule applies.
         let mask = context.config().masking.mask(topic, context.principal());
-        // The reader has already decoded a masked key (0) or value (1), so the user's choice of decoder does not apply
-        // to it.
+        // `parts` says whether the mask applies to the key (0) and to the value (1). Such a part is already decoded
+        // when it is masked, so the user's choice of decoder does not apply to it.
         let choices = [0, 1].map(|part| match mask.as_ref().is_some_and(|mask| mask.parts()[part]) {
             true => Choice::Masked,
             false => read_choice(context, form, DECODER_FIELDS[part]),

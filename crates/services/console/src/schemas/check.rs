@@ -19,6 +19,7 @@ const SUBJECT_NOT_FOUND: u32 = 40401;
 #[template(path = "schemas/check.html")]
 struct Page {
     subject: String,
+    /// The subject's compatibility level or else the registry's default. `None` if it cannot be read.
     level: Option<String>,
     /// `None` before the check.
     is_compatible: Option<bool>,
@@ -31,7 +32,7 @@ struct Page {
     #[serde(skip)]
     latest: Option<Version>,
     form: Form,
-    /// The choices of what to check against.
+    /// The choices of what to check against, each as the value of the field `version` and its label.
     #[serde(skip)]
     targets: Vec<(String, String)>,
 }
@@ -39,6 +40,7 @@ struct Page {
 impl Page {
     /// Loads the subject's versions and its compatibility level. The subject need not exist yet.
     async fn new(context: &Context, registry: &Client, form: Form) -> Result<Page, Error> {
+        // The subject is a parameter of the URL's path.
         let subject = context.name("subject");
         let include_deleted = false;
         let (versions, level) =
@@ -69,12 +71,14 @@ impl Page {
     /// Checks the form's schema, and returns it if it is compatible.
     async fn check(&mut self, registry: &Client) -> Option<Definition> {
         let definition = read_definition(&mut self.form);
+        // An empty field gives `None`, which checks against the versions that registering would check.
         let version = self.form.number("version");
         // A form with errors is not sent to the registry.
         self.form.is_valid().then_some(())?;
         let normalize = false;
         match registry.check(&self.subject, version, &definition, normalize).await {
             Ok(result) => (self.is_compatible, self.messages) = (Some(result.is_compatible), result.messages),
+            // `reject` shows an error beside a field, and `fail` one for the whole form.
             Err(formats::Error::Registry { code: INVALID_SCHEMA, message, .. }) => self.form.reject("schema", message),
             Err(error) => self.form.fail(error),
         }
@@ -104,6 +108,7 @@ pub(super) async fn show(context: Context) -> Outcome {
             .references
             .iter()
             .map(|reference| format!("{}={}@{}\n", reference.name, reference.subject, reference.version));
+        // `or` sets the initial value of a field.
         let form = Form::default().or("type", latest.schema_type).or("schema", super::readable(latest));
         page.form = form.or("references", references.collect::<String>());
     }

@@ -9,7 +9,8 @@ use crate::frame::{Context, Form, Outcome, fmt, url};
 
 /// The unchanged lines that are shown before and after a change.
 const CONTEXT_LINES: usize = 8;
-/// Each pair of lines that is compared takes two bytes.
+/// The most pairs of lines that are compared, each with two bytes of memory. Beyond that, all lines between the first
+/// and the last change appear as replaced.
 const MAX_LINE_PAIRS: usize = 4 << 20;
 
 #[derive(Template, Serialize)]
@@ -48,7 +49,8 @@ impl Page {
     }
 }
 
-/// By default it compares the latest version with the one before.
+/// Shows the changes between the versions in the query parameters `from` and `to`. By default, `to` is the latest
+/// version and `from` the one before it. A subject's first version is compared with itself.
 pub(super) async fn show(context: Context) -> Outcome {
     let registry = super::registry(&context)?;
     let subject = context.name("subject");
@@ -62,9 +64,11 @@ pub(super) async fn show(context: Context) -> Outcome {
     let old = registry.version(subject, Some(from), include_deleted).await?.definition;
     let new = new.definition;
 
+    // `readable` puts each member of a schema on its own line.
     let lines = lines(&super::readable(&old), &super::readable(&new));
     // `partial` turns an error into a notice on the page, which then has no verdicts.
     let verdicts = context.partial("Compatibility", verdicts(&registry, subject, old, new).await).unwrap_or_default();
+    // The form starts with the two compared versions selected.
     let form = Form::default().or("from", from).or("to", to);
     let page = Page { subject: subject.to_owned(), versions, from, to, lines, verdicts, form };
     context.page(&format!("Changes of {subject}"), &page)
@@ -81,6 +85,7 @@ async fn verdicts(
     let new = registry.resolve(new, Some(subject)).await?;
     let mut verdicts = Vec::new();
     for (name, direction) in [("backward", Direction::Backward), ("forward", Direction::Forward)] {
+        // With `Strict`, the reader's JSON Schema must accept every document that is valid for the writer's.
         let differences = new.schema().check(old.schema(), direction, Policy::Strict)?;
         verdicts.push(Verdict { direction: name, differences: differences.iter().map(ToString::to_string).collect() });
     }

@@ -21,6 +21,7 @@ pub(super) async fn choose_subject(context: Context) -> Outcome {
     super::registry(&context)?;
     match context.query("subject") {
         "" => context.page("Register a schema", &New { form: Form::default() }),
+        // The empty text means that the next page shows no message.
         subject => context.redirect(format!("{}/check", super::path(subject)), ""),
     }
 }
@@ -109,9 +110,13 @@ async fn set_level(context: &Context, subject: Option<&str>) -> Outcome {
 /// It deletes one version or the whole subject, if the user has confirmed it by typing the subject's name.
 pub(super) async fn delete(context: Context) -> Outcome {
     let registry = super::registry(&context)?;
+    // The subject comes from the request's path.
     let subject = context.name("subject");
     let mut page = Page::load(&context, context.form()).await?;
+    // A version that is missing or no number is `None` too, but it makes the form invalid, so nothing is deleted.
     let version = if page.form.required("version") == "all" { None } else { page.form.number::<i32>("version") };
+    // `confirm` checks that the user has typed the subject's name. Like `required` and `number`, it records a problem
+    // as an error of the form.
     if page.form.confirm(subject) && page.form.is_valid() {
         let permanent = false;
         let deleted = match version {
@@ -132,5 +137,6 @@ pub(super) async fn delete(context: Context) -> Outcome {
             Err(error) => page.form.fail(error),
         }
     }
+    // This shows the form again with its errors, under the status 422.
     context.rejected(subject, &page)
 }

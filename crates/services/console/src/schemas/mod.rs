@@ -16,6 +16,8 @@ use crate::frame::{Context, Error, Route, url};
 /// Indentation can make a deeply nested schema many times as long. A longer text is shown as it is stored.
 const MAX_INDENTED_SCHEMA_BYTES: usize = 256 << 10;
 
+/// `check` and `change` are both POST routes. A `check` changes nothing, so read-only mode rejects only a `change`.
+/// A `level` is a compatibility level, of one subject or the registry's default.
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get("/schemas", list),
@@ -42,7 +44,7 @@ fn registry(context: &Context) -> Result<Client, Error> {
     context.registry()?.ok_or_else(|| Error::new(StatusCode::NOT_FOUND, message))
 }
 
-/// The version that a query parameter names. `None` if the parameter is absent.
+/// The version that a query parameter names. `None` if the parameter is absent or `latest`.
 fn version_parameter(context: &Context, name: &str) -> Result<Option<i32>, Error> {
     match context.query(name) {
         "" | "latest" => Ok(None),
@@ -52,12 +54,14 @@ fn version_parameter(context: &Context, name: &str) -> Result<Option<i32>, Error
 
 /// The compatibility level of a subject, or the registry's default. The page can do without it.
 async fn level(context: &Context, registry: &Client, subject: Option<&str>) -> Option<String> {
+    // With `inherited`, a subject without a level of its own gets the registry's default. `partial` turns an error into
+    // a notice on the page and returns `None`.
     let inherited = true;
     let config = context.partial("The compatibility level", registry.config(subject, inherited).await)??;
     Some(config.get("compatibilityLevel")?.as_str()?.to_owned())
 }
 
-/// A schema's text with one member on each line.
+/// A schema's text with one member on each line. Protobuf and a very long text stay as they are stored.
 fn readable(definition: &Definition) -> String {
     let text = definition.schema.trim();
     match definition.schema_type == SchemaType::Protobuf || text.len() > MAX_INDENTED_SCHEMA_BYTES {

@@ -43,10 +43,12 @@ impl Shown {
 #[template(path = "schemas/subject.html")]
 struct Subject {
     subject: String,
+    /// The topic that the subject is named after, if it exists and the user may describe it.
     topic: Option<String>,
     versions: Vec<i32>,
     version: i32,
     id: i32,
+    /// The compatibility level that applies to the subject, or `None` if it could not be read.
     level: Option<String>,
     #[serde(flatten)]
     shown: Shown,
@@ -66,6 +68,7 @@ impl Subject {
 
 /// Shows the version in the parameter `version`, or the latest.
 pub(super) async fn show(context: Context) -> Outcome {
+    // This fails with 404 if the console has no Schema Registry.
     let registry = super::registry(&context)?;
     let subject = context.name("subject");
     let include_deleted = false;
@@ -78,6 +81,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     let version = version?;
     versions.sort_unstable();
     let shown = Shown::new(version.definition);
+    // The result has one entry for each subject, which is `None` if it has no topic that the user may describe.
     let topic = super::existing_topics(&context, &[subject.to_owned()]).await.pop().flatten();
     let page = Subject {
         subject: subject.to_owned(),

@@ -40,12 +40,17 @@ impl Page {
 pub(crate) async fn show(context: Context) -> Outcome {
     // The list is also a tab of a topic, and then has only that topic's subjects.
     let topic = crate::topics::scope(&context).await?;
+    // The listing has the URL's search text and page number, for `matches` and `page_of`. The subjects are always
+    // sorted by name.
     let listing = Listing::new(&context, "name");
     let mut page =
         Page { topic, has_registry: false, default_level: None, subjects: Vec::new(), details: Vec::new(), listing };
+    // This is `None` if no Schema Registry is configured.
     if let Some(registry) = context.registry()? {
         let topic = page.topic.as_deref();
         // The registry filters by the topic's name as a prefix, which also matches the subjects of other topics.
+        // `level` without a subject returns the registry's default compatibility level, or `None` if that cannot be
+        // read.
         let include_deleted = false;
         let (subjects, level) =
             tokio::join!(registry.subjects(topic, include_deleted), super::level(&context, &registry, None));
@@ -59,6 +64,7 @@ pub(crate) async fn show(context: Context) -> Outcome {
             let lookups: Vec<_> = subjects.iter().map(|subject| details(&context, &registry, subject)).collect();
             page.details.extend(join_all(lookups).await);
         }
+        // This gives each subject its topic, if that exists and the user may describe it.
         let topics = super::existing_topics(&context, &page.subjects).await;
         for (details, topic) in page.details.iter_mut().zip(topics) {
             details.topic = topic;

@@ -177,6 +177,7 @@ pub(super) async fn create(context: Context) -> Outcome {
 
 /// One ACL for each checked operation. Returns `None` after it has added errors to the form.
 fn read(form: &mut Form) -> Option<Vec<Acl>> {
+    // `required` and `reject` add an error to a field and continue, so the user sees all errors at once.
     let principal = form.required("principal");
     let host = form.required("host");
 
@@ -192,6 +193,7 @@ fn read(form: &mut Form) -> Option<Vec<Acl>> {
 
     let permission = chosen(form, "permission", &PERMISSIONS);
     let pattern = chosen(form, "pattern", &PATTERNS);
+    // The remaining checks depend on the resource type, so they are skipped without one.
     let kind = chosen(form, "resource_type", &resource_types())?;
     // The cluster resource has a fixed name.
     let name = if kind == AclResourceType::Cluster { CLUSTER_NAME.to_owned() } else { form.required("resource") };
@@ -251,6 +253,7 @@ struct Delete {
 
 /// The filter for exactly the ACL that the fields describe. Every part is set, because an absent one matches any value.
 fn exact_filter(form: &Form) -> Option<AclFilter> {
+    // `raw` keeps the surrounding white space that `get` trims, so the texts equal those of the stored ACL.
     Some(AclFilter {
         kind: Some(named(&resource_types(), form.get("resource_type"))?),
         name: Some(form.raw("resource").to_owned()),

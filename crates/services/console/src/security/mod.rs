@@ -10,6 +10,8 @@ use vltava_client::{AdminError, Each};
 pub(crate) use self::acls::{AclTable, list as list_acls};
 use crate::frame::{Error, Form, Route};
 
+/// `Route::get` shows a page or a form. `Route::change` handles a POST request, which the console's read-only mode
+/// rejects. A quota's `{entity}` is the user, client id or address that it applies to.
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get("/security", users::list),

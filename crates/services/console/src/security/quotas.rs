@@ -57,7 +57,8 @@ impl Limit {
         entity.0.contains_key(&QuotaEntityKind::Ip) == (self.key == "connection_creation_rate")
     }
 
-    /// A positive number. A byte rate may have a unit, and is rounded to whole bytes.
+    /// Parses the text of this limit's form field, such as `10 MiB/s`. Only a byte rate may have a unit, and it is
+    /// rounded to whole bytes. `None` unless the result is a positive number.
     fn parse(&self, text: &str) -> Option<f64> {
         let is_bytes = self.key.ends_with("byte_rate");
         let text = text.trim_end_matches("/s");
@@ -141,6 +142,7 @@ struct List {
 }
 
 pub(super) async fn list(context: Context) -> Outcome {
+    // The entities arrive ordered by kind and name, so the rows are not sorted here.
     let mut listing = Listing::new(&context, "name");
     let described = context.admin().describe_client_quotas(&QuotaFilter::default()).await?;
     let quotas = described.into_iter().map(|(entity, limits)| Quota::new(entity, limits));
@@ -231,7 +233,8 @@ fn read_entity(form: &mut Form) -> QuotaEntity {
     entity
 }
 
-/// Applies the changes. Returns false after it has put the cluster's error into the form.
+/// Applies the changes. Returns false after it has put the cluster's error into the form. A missing permission fails
+/// the request instead.
 async fn alter(context: &Context, entity: QuotaEntity, changes: Changes, form: &mut Form) -> Result<bool, Error> {
     succeeded(context.admin().alter_client_quotas([(entity, changes)], Execution::Apply).await, form)
 }

@@ -80,6 +80,7 @@ pub(super) async fn list(context: Context) -> Outcome {
     // An empty list selects all users.
     let described = context.admin().describe_scram_credentials(Vec::<String>::new()).await?;
     let matching = described.into_iter().filter(|(name, _)| listing.matches(name));
+    // `partial` leaves out a user with an error, and adds the error to the page's notice about missing information.
     let users =
         matching.filter_map(|(name, result)| Some(User::new(name, context.partial("A user", result)?))).collect();
     context.page("Users", &List { users: listing.page_of(users), listing })
@@ -112,6 +113,7 @@ impl Page {
     fn with_defaults(user: Option<User>, form: Form) -> Page {
         let mechanisms = user.as_ref().map_or(ScramMechanism::ALL.to_vec(), User::mechanisms);
         let iterations = user.as_ref().and_then(|user| user.credentials.values().max().copied());
+        // `or` sets a field's initial value, unless the form already has the field.
         let form = mechanisms.into_iter().fold(form, |form, mechanism| form.or(mechanism.name(), true));
         Page { user, form: form.or("iterations", iterations.unwrap_or(DEFAULT_ITERATIONS)), ..Page::default() }
     }
@@ -120,13 +122,14 @@ impl Page {
         self.user.as_ref().map_or("security/create-user".to_owned(), User::link)
     }
 
+    /// Renders the page, with the status 422 if the form has errors.
     fn respond(&self, context: &Context) -> Outcome {
         let title = self.user.as_ref().map_or("Create a user", |user| &user.name);
         if self.form.is_valid() { context.page(title, self) } else { context.rejected(title, self) }
     }
 
     /// Sets the password for the checked mechanisms. It removes the other credentials, so the old password stops working.
-    /// Returns whether it has succeeded. If not, the form has the errors.
+    /// Returns whether it has succeeded. If not, the form has the errors, which `reject` adds to a field.
     async fn set_password(&mut self, context: &Context, name: &str) -> Result<bool, Error> {
         let form = &mut self.form;
         if security::is_reserved_name(name) {
@@ -139,11 +142,14 @@ impl Page {
             form.reject("mechanisms", "Choose at least one mechanism.");
         }
 
+        // An empty field gives `None`, which leaves the iterations at their default. Other text that is no number
+        // rejects the form.
         let iterations = form.number::<u32>("iterations");
         if iterations.is_some_and(|count| !(MIN_ITERATIONS..=MAX_ITERATIONS).contains(&count)) {
             form.reject("iterations", format!("Enter a number from {MIN_ITERATIONS} to {MAX_ITERATIONS}."));
         }
 
+        // `raw` does not trim the text.
         let password = form.raw("password").to_owned();
         if password.is_empty() {
             form.reject("password", "This field is required.");
@@ -156,7 +162,8 @@ impl Page {
 
         let unchecked = self.user.iter().flat_map(User::mechanisms).filter(|mechanism| !checked.contains(mechanism));
         let set = |&mechanism| ScramChange::Set { mechanism, password: password.clone().into(), iterations };
-        // The client applies the changes from the last to the first, so the user always has a credential.
+        // The admin client applies the changes from the last to the first. So the deletions come last, and the user
+        // always has a credential.
         let changes: Vec<ScramChange> = unchecked.map(ScramChange::Delete).chain(checked.iter().map(set)).collect();
         alter(context, name, changes, form).await
     }

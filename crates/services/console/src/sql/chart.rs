@@ -35,7 +35,7 @@ pub(super) struct Bar {
 
 impl Picture {
     /// Divides the columns into `labels`, which name a row, and `values`, which are drawn. Then it chooses the kind of
-    /// picture.
+    /// picture. `statement` is the SQL that gave the result.
     pub(super) fn of(result: &ResultTable, statement: &str) -> Picture {
         // The first column names the rows, unless it is the only row's number.
         let is_value = |column: &usize| result.is_numeric(column) && (*column > 0 || result.rows.len() == 1);
@@ -43,10 +43,12 @@ impl Picture {
         if values.is_empty() {
             return Picture::None("A chart needs a column of numbers after the first column.");
         }
+        // A number by which the rows are grouped, such as an HTTP status, names a row and is not drawn.
         let key_count = count_numeric_keys(result, statement, &labels, &values);
         labels.extend(values.drain(..key_count));
         labels.sort_unstable();
 
+        // An incomplete result has only the first rows, and gets no chart of either kind.
         if let Some(chart) = lines(result, statement, &labels, &values).filter(|_| result.is_complete) {
             return Picture::Lines(chart);
         }
@@ -57,6 +59,8 @@ impl Picture {
             );
         }
 
+        // A cell has its printed text, and its value if it is a number. A null or a value that is not finite gets an
+        // empty bar.
         let bar = |label: String, cell: &Cell| Bar {
             label,
             text: cell.text.clone().unwrap_or_default(),
@@ -143,6 +147,7 @@ fn axis_text(number: f64) -> String {
 /// Puts a point into each empty interval. It gets no values, so every line breaks there.
 /// `labels` has the text of each time. The result has the times in ascending order, and a gap has an empty text.
 fn with_gaps(labels: BTreeMap<i64, String>, statement: &str) -> Vec<(i64, String)> {
+    // This is the longest distance between two neighbouring times that a line may join.
     let longest_line_ms = gaps::longest_line_ms(statement, &Vec::from_iter(labels.keys().copied()));
     let mut points: Vec<(i64, String)> = Vec::new();
     for (time_ms, label) in labels {

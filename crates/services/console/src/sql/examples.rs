@@ -16,7 +16,7 @@ pub(super) fn first_records(topic: &str) -> String {
     format!("SELECT * FROM {} LIMIT 10", quoted(topic))
 }
 
-/// Without `columns`, these are the examples that fit every topic.
+/// The examples that suit a topic with these columns. If there are none, it returns only those that suit every topic.
 pub(super) fn of(topic: &str, columns: &[Column]) -> Vec<Example> {
     let table = quoted(topic);
     let mut examples = Vec::new();
@@ -30,9 +30,9 @@ pub(super) fn of(topic: &str, columns: &[Column]) -> Vec<Example> {
     );
     add("Records per minute".to_owned(), per_minute, true);
 
-    // A captured table is a database table whose changes a connector writes to the topic. `TOPIC@latest` has only the
-    // latest record of each key.
-    // A captured table's topic has a row for each change. Only there does `*` leave out the field `op`.
+    // A captured table is a database table whose changes a connector writes to the topic, one record for each change.
+    // Only such a topic has a hidden column `op`, which `*` leaves out. Its statistics use `TOPIC@latest`, which has
+    // only the latest record of each key.
     let latest = quoted(&format!("{topic}@latest"));
     let is_captured = columns.iter().any(|column| column.name == "op" && column.is_hidden);
     let rows = if is_captured { &latest } else { &table };
@@ -40,6 +40,8 @@ pub(super) fn of(topic: &str, columns: &[Column]) -> Vec<Example> {
     // An id is different in each record, so neither its counts nor its percentiles tell anything.
     // A column with a `field` comes from the records' content, unlike `_key` or `_offset`.
     let fields = || columns.iter().filter(|column| column.field.is_some() && !column.is_hidden && !is_id(&column.name));
+    // The types come from a sample of the records. `Unknown` means that the sample has only nulls, so no record has a
+    // key.
     let key = columns.iter().find(|column| column.name == "_key" && column.kind != Type::Unknown);
     if let Some(column) = fields().find(|column| column.kind == Type::Text).or(key) {
         let name = quoted(&column.name);

@@ -28,15 +28,18 @@ pub(super) async fn download(context: Context) -> Outcome {
         _ => return Err(Error::invalid("The format must be jsonl or csv.")),
     };
     let mut form = context.form();
+    // `options` records the errors of the query's fields in the form.
     let options = run::options(&mut form, TIME_LIMIT);
     if let Some(message) = run::FIELDS.into_iter().find_map(|field| form.error(field)) {
         return Err(Error::invalid(message));
     }
 
+    // This takes one of the limited slots for queries. The text names the work to other users who wait for a slot.
     let mut running =
         Running::start(&context, options, Task::Once(form.raw("q").to_owned()), "an export of a query").await?;
+    // `skip_errors` is the option to skip records that cannot be read. It also accepts warnings.
     let accepts_warnings = form.is_checked(ACCEPTS_WARNINGS) || form.is_checked("skip_errors");
-    // The response starts only when the columns are known, so an error in the statement gets a page.
+    // The response starts only when the columns are known, so an error in the statement gets an error page.
     let columns = loop {
         match running.next().await? {
             // This adds the user's read of the topic to the cluster's history.
@@ -47,6 +50,8 @@ pub(super) async fn download(context: Context) -> Outcome {
         }
     };
 
+    // The channel holds one chunk, so the writing task waits for a slow download. It stops when the browser leaves,
+    // which drops the receiver.
     let (sender, mut chunks) = mpsc::channel(1);
     tokio::spawn(async move {
         let writing = tokio::time::timeout(TIME_LIMIT, write(running, &columns, is_csv, accepts_warnings, &sender));
@@ -62,6 +67,7 @@ pub(super) async fn download(context: Context) -> Outcome {
         }
     });
 
+    // The status and the headers wait for the first chunk, so that an early failure still gets an error page.
     let first = chunks.recv().await.transpose()?;
     let body =
         Body::from_stream(stream::iter(first.map(Ok)).chain(stream::poll_fn(move |task| chunks.poll_recv(task))));

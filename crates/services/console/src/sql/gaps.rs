@@ -16,17 +16,19 @@ const PAUSE_FACTOR: i64 = 5;
 static INTERVAL: LazyLock<Option<Regex>> =
     LazyLock::new(|| Regex::new(r"(?i)\b(?:time_bucket|date_trunc)\s*\(\s*'([^']+)'").ok());
 
-/// The longest distance between two neighbours that a line may join. `times_ms` ascend.
+/// The longest distance between two neighbouring points that a chart's line may join. `statement` is the SQL query, and
+/// `times_ms` are the times of its rows, in ascending order. Returns 0 for fewer than two rows.
 pub(super) fn longest_line_ms(statement: &str, times_ms: &[i64]) -> i64 {
     let mut distances: Vec<i64> = times_ms.windows(2).map(|pair| pair[1] - pair[0]).collect();
     distances.sort_unstable();
     let Some(&shortest) = distances.first() else { return 0 };
 
-    // Days and months differ in their lengths, so their starts lie on no even grid.
+    // Days and months differ in their lengths, so their starts lie on no even grid. The shortest distance identifies
+    // them: a day or at least 28 days, give or take the hour of a clock change.
     let is_calendar = (DAY_MS - HOUR_MS..=DAY_MS + HOUR_MS).contains(&shortest) || shortest >= 28 * DAY_MS - HOUR_MS;
     let grid_ms = distances.iter().copied().fold(0, greatest_common_divisor);
     // The interval is the one that the statement names, or else the grid on which the times lie. Times without a grid
-    // use their median distance.
+    // are those of single records, and their limit is a multiple of the median distance.
     let interval_ms = match named_interval_ms(statement, shortest) {
         // The rows alone cannot tell: if every tenth second has one, they look like intervals of ten seconds.
         Some(named_ms) => named_ms,
@@ -38,8 +40,9 @@ pub(super) fn longest_line_ms(statement: &str, times_ms: &[i64]) -> i64 {
     interval_ms.saturating_add(interval_ms / 2)
 }
 
-/// The longest interval that the statement names. An outer query can group the intervals of an inner one. An interval
-/// that would hold two rows is not that of the result, as with a day in WHERE.
+/// The longest interval that the statement names, because an outer query can group the intervals of an inner one. An
+/// interval that is longer than `shortest_ms`, the shortest distance between two rows, is not that of the result. An
+/// example is a day in the WHERE clause.
 fn named_interval_ms(statement: &str, shortest_ms: i64) -> Option<i64> {
     let length_ms = |argument: &str| match argument.to_ascii_lowercase().trim_end_matches('s') {
         "second" => Some(1_000),

@@ -1,6 +1,7 @@
 //! The SQL page: the editor with its examples, the topics' columns, and a query's result as a table, a chart or a file.
 //!
-//! The query is in the URL, so the page's link repeats it. It runs with the user's clients, over masked records.
+//! The query is in the URL, as the parameter `q`, so the page's link repeats it. It runs with the user's clients, and
+//! sees a placeholder (a mask) in the fields that the console's rules hide from that user.
 
 mod chart;
 mod examples;
@@ -131,13 +132,15 @@ impl ResultTable {
 /// Shows the editor, and runs the query in the URL if there is one.
 async fn show(context: Context) -> Outcome {
     let mut form = context.form();
+    // This reads the query's options from the form, and records their errors in the form.
     let options = run::options(&mut form, TIME_LIMIT);
+    // If the topics cannot be listed, `partial` turns the error into a notice on the page.
     let listed = context.partial("The topics", context.admin().list_topics().await).unwrap_or_default();
     let names = listed.into_iter().map(|topic| topic.name).filter(|name| !context.config().is_internal(name));
     let topics = BTreeSet::from_iter(names).into_iter().take(MAX_LISTED_TOPICS).collect();
 
-    // A standing query runs after each step of time, as a connector or in the demo. These parameters load its
-    // statement.
+    // A standing query runs repeatedly over a window of recent records, as a connector or in the demo. These
+    // parameters name one whose statement the editor loads.
     let standing = match (context.query("connector"), context.query("demo")) {
         ("", "") => None,
         ("", name) => Some(Existing::of_demo(name)?),
@@ -152,6 +155,7 @@ async fn show(context: Context) -> Outcome {
         None => choose_task(&mut form),
     };
 
+    // A link to `path` with the form's fields that decide the result, exactly as they were typed.
     let with_query =
         |path| run::FIELDS.into_iter().fold(Link::to(path), |link, field| link.with(field, form.raw(field)));
     let mut page = Page {
@@ -171,6 +175,7 @@ async fn show(context: Context) -> Outcome {
     };
 
     if let Some(task) = task.filter(|_| page.form.is_valid()) {
+        // Queries take turns in a limited number of slots. Other users who wait for this one see it as "a query".
         let outcome = match Running::start(&context, options, task, "a query").await {
             Ok(running) => page.collect(running, &context).await,
             Err(error) => Err(error),
@@ -182,20 +187,22 @@ async fn show(context: Context) -> Outcome {
         }
     }
 
-    // The examples use the first topic. Its columns stay unknown, because a look at them would count as a use of it.
+    // An empty editor gets examples for the first topic. They are built without its columns, because finding those
+    // reads records, which the cluster would record as this user's use of the topic.
     if let Some(topic) = page.topics.first().filter(|_| page.examples.is_none() && page.form.get("q").is_empty()) {
         page.examples = Some((topic.clone(), examples::of(topic, &[])));
     }
-    // An export fails at a warning, unless the user has seen one.
+    // An export fails at a warning. The user sees the warnings on this page, so its export link accepts them.
     if !page.warnings.is_empty() {
         page.export = page.export.with(export::ACCEPTS_WARNINGS, "true");
     }
-    // Waits and masks stop no export, so they become warnings only now.
+    // The notes on a slow query and on masked columns stop no export, so they join the warnings only after that check.
     page.warnings.append(&mut page.waits);
     page.warnings.extend(page.masked.iter().map(|(table, columns)| mask_warning(table, columns)));
     if page.form.get("view") == "chart" {
         page.picture = page.result.as_ref().map(|result| Picture::of(result, page.form.raw("q")));
     }
+    // `rejected` renders the same page with the status 422.
     if page.error.is_some() || !page.form.is_valid() {
         context.rejected("SQL", &page)
     } else {
@@ -291,7 +298,7 @@ fn mask_warning(table: &str, columns: &BTreeSet<String>) -> String {
     )
 }
 
-/// The fields come first, because a user looks for those.
+/// The columns of the values' fields come first, because a user looks for those. Every table has the other ones.
 fn describe(columns: Vec<Column>) -> Vec<Described> {
     let (fields, common): (Vec<_>, Vec<_>) = columns.into_iter().partition(|column| column.field.is_some());
     // `_new` marks the newest step of a standing query's window, and is not listed.

@@ -17,8 +17,9 @@ const MEMORY_BYTES: u64 = 128 << 20;
 const DISK_BYTES: u64 = 1 << 30;
 const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
 
-/// Reads the form, and records its errors in it.
-/// `from` and `to` limit the records' timestamps, and `text` lists the columns to read as text.
+/// Returns the query options that the form selects. An invalid field is rejected in the form, which the caller must
+/// check before it uses the result. `from` and `to` limit the records' timestamps, and `text` lists the columns to read
+/// as text instead of with their inferred types. `skip_errors` skips the records that would fail the query.
 pub(super) fn options(form: &mut Form, time_limit: Duration) -> Options {
     let [from, to] = ["from", "to"].map(|field| {
         let time_ms = record_filter::time::parse(form.get(field));
@@ -65,6 +66,7 @@ impl Running {
         let masks = Some(records::query_masks(context, &admin).await?);
         let cluster = Cluster { admin, registry: context.registry()?, masks };
         let deadline = Instant::now() + options.limits.time.unwrap_or_default() + DEADLINE_MARGIN;
+        // The query takes only the CPU time that the rest of the machine leaves.
         let is_background = true;
         let run = Run::start(cluster, options, task, is_background).map_err(explain)?;
         Ok(Running { held: Some((run, slot)), deadline, ended: context.ended() })

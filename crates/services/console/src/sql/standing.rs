@@ -58,6 +58,7 @@ pub(super) async fn submit(context: Context) -> Outcome {
         Err(error) if error.status == StatusCode::CONFLICT && error.message.contains("exists") => {
             form.reject("name", "A connector of this name exists. Choose another name, or edit it under Connect.");
         }
+        // `fail` shows the error for the whole form, whereas `reject` shows it beside a field.
         Err(error) => form.fail(error),
     }
     context.rejected(TITLE, &Page { form })
@@ -111,13 +112,14 @@ fn duration_ms(form: &mut Form, field: &str) -> Option<i64> {
     length_ms
 }
 
-/// Checks the request, and creates the connector and its topic.
-/// Returns the warnings.
+/// Creates a standing query, a connector that runs the statement at intervals and writes its rows to a topic. Checks
+/// the request first, and creates the topic if it is missing. Returns the warnings for the user.
 async fn create(context: &Context, worker: &Connect, request: &Request) -> Result<Vec<String>, Error> {
     let check = check_statement(context, request).await?;
     check_worker(context, worker).await?;
     let admin = context.admin();
-    // For a query that starts in the past, this looks at the topics before the connector can create its own.
+    // `backfill` is `None` unless the query starts in the past. It notes whether the output topic is missing, and so
+    // must be read before the connector exists, which may create that topic.
     let backfill = Backfill::of(&admin, &check, &request.schedule, context.now_ms()).await;
 
     let config = config_of(context, request);
@@ -126,6 +128,7 @@ async fn create(context: &Context, worker: &Connect, request: &Request) -> Resul
     let key_warning = validation.map_err(|error| Error::invalid(format!("{}.", capitalized(&error.message))))?;
 
     let body = json!({ "name": request.name, "config": config });
+    // The empty argument is the query string.
     worker.call(Method::POST, &["connectors"], "", Some(&body)).await.map_err(explain_denial)?;
 
     let mut warnings = check.warnings;
@@ -133,7 +136,8 @@ async fn create(context: &Context, worker: &Connect, request: &Request) -> Resul
     // The topic is created only now, so that a rejected connector leaves none.
     warnings.extend(connector::create_topic(&admin, &request.topic).await);
     if let Some(backfill) = backfill {
-        // A new topic gets a longer retention if its own would delete the first rows.
+        // Rows of past steps may be older than the topic's retention. A new topic then gets the longest retention of
+        // the inputs, and an existing one is not changed. The result is a note for the user, if one is needed.
         warnings.extend(backfill.keep_rows(&admin).await);
     }
     Ok(warnings)
@@ -144,8 +148,10 @@ async fn create(context: &Context, worker: &Connect, request: &Request) -> Resul
 async fn check_statement(context: &Context, request: &Request) -> Result<Check, Error> {
     let mut check = Check::new(&request.topic);
     let task = Check::task(&request.text, &request.schedule);
+    // The last argument names the work to other users who wait for it to finish.
     let mut running = Running::start(context, request.options.clone(), task, "a query").await?;
     while let Some(event) = running.next().await? {
+        // `take` collects the inputs and the warnings, and fails if the connector must not be created.
         check.take(event).map_err(|error| Error::invalid(format!("{}.", capitalized(&error.message))))?;
     }
 
@@ -159,7 +165,7 @@ async fn check_statement(context: &Context, request: &Request) -> Result<Check, 
     Ok(check)
 }
 
-/// A worker of another cluster would run the query over other topics.
+/// Fails if the worker belongs to another cluster, where it would run the query over other topics.
 async fn check_worker(context: &Context, worker: &Connect) -> Result<(), Error> {
     // A worker's root resource names the Kafka cluster that it belongs to.
     let about = worker.call(Method::GET, &[], "", None).await.map_err(explain_denial)?;

@@ -20,6 +20,7 @@ struct Page {
     last_use: LastUse,
     /// Whether a limit has displaced some clients.
     omits_clients: bool,
+    /// Whether the brokers name only the clients with the user's own principal.
     hides_clients: bool,
 }
 
@@ -59,6 +60,7 @@ struct Row {
     last_at_ms: i64,
 }
 
+/// The page with the writers and readers of the topic that the URL's path names. Fails if the user cannot describe it.
 pub(super) async fn show(context: Context) -> Outcome {
     let name = context.name("topic");
     // `Uses` has the clients that the brokers have seen. `Members` finds a reader's groups by its client id and
@@ -74,9 +76,11 @@ pub(super) async fn show(context: Context) -> Outcome {
         writers: Table::of(&uses, name, None),
         readers: Table::of(&uses, name, Some(&members)),
         last_use: uses.last_use(name),
+        // A topic's users are its clients here, not principals.
         omits_clients: uses.topics.get(name).is_some_and(|topic| topic.omits_users),
         hides_clients: uses.hides_clients,
     };
+    // The topic's name is the page's title.
     context.page(&page.topic, &page)
 }
 

@@ -101,6 +101,7 @@ pub(super) async fn submit(context: Context) -> Outcome {
     }
 
     let changes = [(ConfigResource::topic(name), vec![change])];
+    // `only` takes the result for the single resource. The `else` branch is the success.
     let Err(error) = only(context.admin().alter_configs(changes, Execution::Apply).await) else {
         // A doubt is a warning about a valid value that is probably a mistake, such as `retention.ms=7`.
         let doubt = health::doubts::setting(&key, form.get("value")).filter(|_| !form.is_checked("reset"));
@@ -113,6 +114,8 @@ pub(super) async fn submit(context: Context) -> Outcome {
     // This puts the cluster's error beside the field, or fails the request for a missing permission.
     reject(&mut form, "value", error)?;
     let page = load(&context, &key, form).await?;
+    // `edited` is `None` if the topic has no such key, and the page then has no field for the error. `rejected` renders
+    // the page with the status 422.
     match page.edited {
         Some(_) => context.rejected(name, &page),
         None => Err(Error::invalid(format!("Topics have no configuration key `{key}`."))),
@@ -130,6 +133,7 @@ pub(crate) async fn loss(context: &Context, resource: &ConfigResource, change: &
         let prefix = if *resource == ConfigResource::topic(topic) { String::new() } else { format!("{topic}: ") };
         lines.extend(loss.lines(fmt::bytes).iter().map(|line| format!("{prefix}{line}")));
     }
+    // The notes say what the preview could not find out.
     lines.extend(preview.notes);
     lines
 }

@@ -46,6 +46,7 @@ pub(super) async fn show(context: Context) -> Outcome {
 
 pub(super) async fn submit(context: Context) -> Outcome {
     let mut form = context.form();
+    // `required` and `number` record an invalid field in the form. An empty number gives `None`, the broker's default.
     let name = form.required("name");
     let typed = configs(&mut form);
     let topic = NewTopic {
@@ -56,9 +57,11 @@ pub(super) async fn submit(context: Context) -> Outcome {
         ..NewTopic::with_defaults(&name)
     };
     if form.is_valid() {
+        // `only` takes the result of the request's single topic.
         let error = match only(context.admin().create_topics([topic], Execution::Apply).await) {
             Ok(created) => {
-                // The topic's page must find it on every broker.
+                // The redirect leads to the topic's page, so this waits until the brokers know the topic, or until a
+                // timeout.
                 until_visible(&context, &name, |partitions| partitions > 0).await;
                 // Doubts are warnings about valid values that are probably mistakes, such as `retention.ms=7`.
                 let doubts = health::doubts::new_topic(&created, &Vec::from_iter(typed));
@@ -67,8 +70,10 @@ pub(super) async fn submit(context: Context) -> Outcome {
             Err(error) => error,
         };
         let field = field_of(&error, &form);
+        // This shows the error beside the field. A missing permission fails the request instead.
         reject(&mut form, field, error)?;
     }
+    // This shows the form again with its errors, and with the status 422.
     context.rejected(TITLE, &Page { form })
 }
 

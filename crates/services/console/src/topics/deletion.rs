@@ -22,7 +22,7 @@ pub(super) struct Doomed {
     pub(super) users: Vec<String>,
 }
 
-/// The topics that exist, and sentences about what is unknown.
+/// Describes those of the named topics that exist. The second result has sentences about what could not be determined.
 pub(super) async fn preview(context: &Context, names: &[String]) -> (Vec<Doomed>, Vec<String>) {
     let preview = activity::deletion::preview(&context.admin(), names).await;
     let doomed = |(name, topic): (String, activity::deletion::Doomed)| Doomed {
@@ -94,7 +94,8 @@ pub(super) async fn submit(context: Context) -> Outcome {
         let outcomes = context.admin().delete_topics(names).await;
         let deleted: Vec<&String> =
             outcomes.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(name, _)| name).collect();
-        // This waits until no broker knows the last topic, so that the next page does not list it.
+        // This waits until no broker knows the last topic, so that the next page does not list it. The closure gets the
+        // number of partitions that a broker reports, which is 0 for an unknown topic.
         if let Some(name) = deleted.last() {
             until_visible(&context, name, |partitions| partitions == 0).await;
         }
@@ -105,5 +106,6 @@ pub(super) async fn submit(context: Context) -> Outcome {
             Some((name, error)) => form.fail(format!("{done} The others remain, such as {name}: {error}")),
         }
     }
+    // `rejected` renders the page with the form's errors and the status 422.
     context.rejected("Delete topics", &Page::load(&context, form).await?)
 }

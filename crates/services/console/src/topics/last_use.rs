@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::frame::Context;
 
-/// The dependents that a list names for one topic.
+/// The most dependents that a list names for one topic. A dependent is something that needs it even without traffic.
 const MAX_DEPENDENTS: usize = 5;
 
 /// What the brokers know of the use of topics.
@@ -50,13 +50,16 @@ impl Uses {
         Uses::read(context, UsageQuery { topics: Some(topics), with_users: true, ..UsageQuery::default() }).await
     }
 
-    /// The page's notice names each broker that does not report.
+    /// Queries all brokers, and merges their reports. The page's notice about missing information names each broker
+    /// that does not report.
     async fn read(context: &Context, query: UsageQuery) -> Uses {
         let query =
             ActivityQuery { usage: Some(UsageQuery { with_dependents: true, ..query }), ..ActivityQuery::default() };
         // A report without the section `usage` comes from a version that does not know this query.
         let reports = activity::ask_all(&context.admin(), &query, |report| report.usage.is_some()).await;
+        // `partial` turns an error into a notice on the page, which is then shown without the uses.
         let Some(mut reports) = context.partial("The writers and readers", reports) else { return Uses::default() };
+        // Each note says why some brokers have no report, and ends with the given text.
         for note in reports.notes("its writers and readers are unknown") {
             context.missing(note + ".");
         }
@@ -68,7 +71,8 @@ impl Uses {
 
     pub(crate) fn last_use(&self, topic: &str) -> LastUse {
         let Some(usage) = self.topics.get(topic) else { return LastUse::default() };
-        // A topic is in use if it was written or read within `IN_USE_MS`, which is a week.
+        // A topic is in use if it was written or read within `IN_USE_MS`, which is a week, or if something depends on
+        // it. It is neither used nor unused if it is younger than that, or if the brokers cannot tell.
         let used = usage.use_since(self.now_ms - IN_USE_MS);
         LastUse {
             used_at_ms: usage.last.latest_ms(),

@@ -60,6 +60,7 @@ pub(super) async fn show(context: Context) -> Outcome {
 async fn rows(context: &Context, topics: Vec<Usage>) -> Vec<Row> {
     let admin = context.admin();
     let resources: Vec<_> = topics.iter().map(|topic| ConfigResource::topic(&topic.name)).collect();
+    // `unreachable` has the brokers that are not fenced but do not respond.
     let doubtful = topics.iter().filter(|topic| topic.under_replicated > 0 || !topic.unreachable.is_empty());
     let doubtful: Vec<String> = doubtful.map(|topic| topic.name.clone()).collect();
     let (mut configs, mut described, uses) = tokio::join!(
@@ -72,7 +73,8 @@ async fn rows(context: &Context, topics: Vec<Usage>) -> Vec<Row> {
         let partitions = described.remove(&usage.name).into_iter().flatten().flat_map(|topic| topic.partitions);
         let without_writes = partitions.filter(|partition| {
             let min_isr = writes::min_isr(&config, partition.replicas.len());
-            // A partition without a leader already counts as offline.
+            // A partition without a leader already counts as offline. `obstacle` returns the reason why writes with
+            // `acks=all` fail or wait.
             partition.leader.is_some()
                 && writes::obstacle(partition.leader, &partition.isr, min_isr, &usage.unreachable).is_some()
         });
@@ -136,6 +138,7 @@ async fn paged_by_brokers(
 }
 
 /// Reads up to `MAX_SORTED` topics, sorts them by the listing's column, and returns the current page.
+/// `selection` has the request's filters, and a `Usage` is one topic's size and traffic as the brokers report them.
 async fn sorted_here(
     context: &Context,
     listing: &mut Listing,
@@ -147,12 +150,15 @@ async fn sorted_here(
     if total > topics.len() {
         let sorted = fmt::count(topics.len());
         let total = fmt::count(total);
+        // `missing` adds a sentence to the page's notice about incomplete information.
         context.missing(format!("This order covers the first {sorted} of {total} topics by name. Narrow the search."));
     }
 
+    // `Uses` has each topic's growth and last use. It takes a further request, so it is read only if it is needed.
     let needs_uses = only_unused || matches!(listing.sort.as_str(), "growth" | "used");
     let all_topics = None;
     let uses = if needs_uses { Uses::of(context, all_topics).await } else { Uses::default() };
+    // A topic is unused if no client has used it for a week, and nothing depends on it.
     topics.retain(|topic| !only_unused || uses.last_use(&topic.name).is_unused);
     let key = |topic: &Usage| match listing.sort.as_str() {
         "partitions" => topic.partitions.into(),
@@ -165,6 +171,7 @@ async fn sorted_here(
         // The topics arrive in the order of their names, which the stable sort keeps.
         _ => 0.0,
     };
+    // The sort is ascending. `page_of` reverses it if the listing is descending, and cuts out the current page.
     topics.shared_sort_by(|a, b| key(a).total_cmp(&key(b)));
     Ok(listing.page_of(topics))
 }

@@ -19,9 +19,10 @@ struct Page {
     name: String,
     partitions: usize,
     is_internal: bool,
+    /// The topic is listed in the console's `service_topics`, which count as internal besides Kafka's own.
     is_of_a_service: bool,
     deletion: Doomed,
-    /// What is unknown about the topic's users.
+    /// What is unknown about the topic's use, as sentences.
     notes: Vec<String>,
     grow: Form,
     empty: Form,
@@ -64,6 +65,7 @@ pub(super) async fn grow(context: Context) -> Outcome {
         };
         reject(&mut form, "partitions", error)?;
     }
+    // `rejected` renders the page again with the form's errors, and the status 422.
     context.rejected(name, &Page { grow: form, ..load(&context).await? })
 }
 
@@ -77,6 +79,7 @@ pub(super) async fn empty(context: Context) -> Outcome {
         let results = context.admin().delete_records(ends.collect::<Vec<_>>()).await;
         let mut errors: Vec<_> = results.into_values().filter_map(Result::err).collect();
         let failed = errors.len();
+        // One of the errors stands for all.
         match errors.pop() {
             None => return context.redirect(link(name), &format!("Deleted all records of {name}.")),
             Some(error) if error.code() == Some(ErrorCode::PolicyViolation) => {
@@ -89,6 +92,7 @@ pub(super) async fn empty(context: Context) -> Outcome {
             Some(error) => reject(&mut form, "", error)?,
         }
     }
+    // This renders the page again with the form's errors. `confirm` has added one if the typed name differs.
     context.rejected(name, &Page { empty: form, ..page })
 }
 

@@ -1,4 +1,5 @@
-//! Finds the groups that a reader belongs to. A fetch names no group, so the members' client ids and addresses decide.
+//! Finds the groups that a reader, a client that fetches from a topic, belongs to. A fetch names no group, so the
+//! members' client ids and addresses decide.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,12 +22,15 @@ impl Members {
         let mut request =
             DescribeActivityRequest { include_groups: true, limit: MAX_GROUPS_PER_BROKER, ..Default::default() };
         request.set_groups_of_topic(topic.to_owned());
-        // Each broker names the groups that it coordinates. `group_count` also counts those beyond the limit.
+        // A survey sends the request to all brokers, and each names the groups that it coordinates. `group_count` also
+        // counts those beyond the limit. The survey fails only if the brokers cannot be listed. The readers then appear
+        // without groups.
         let Ok(survey) = Survey::take(context, &request).await else { return Members::default() };
 
         let mut groups = BTreeSet::new();
         for (broker, response) in survey.responses() {
             if response.group_count > MAX_GROUPS_PER_BROKER {
+                // `missing` adds a sentence to the page's notice about incomplete information.
                 context.missing(format!("The groups of some readers: broker {broker} has too many of this topic."));
             }
             groups.extend(

@@ -20,6 +20,8 @@ use self::usage::until_visible;
 use crate::frame::{Context, Error, Form, Route, url};
 
 pub(crate) fn routes() -> Vec<Route> {
+    // A `change` route takes a POST request, which read-only mode rejects. The handlers from other modules also serve
+    // the lists of the whole cluster, and call `scope` to show only this topic.
     vec![
         Route::get("/topics", list::show),
         Route::get("/create-topic", create::show),
@@ -68,7 +70,8 @@ fn about_topic(name: &str, error: AdminError) -> Error {
 
 /// The result of a call about one resource.
 pub(crate) fn only<K, V>(results: Each<K, V>) -> Result<V, AdminError> {
-    results.into_values().next().unwrap_or(Err(AdminError::Unanswered("change_a_topic")))
+    // `Unanswered` means that the response has no result. Its text names the call in the error message.
+    results.into_values().next().unwrap_or(Err(AdminError::Unanswered("describe_or_change_a_topic")))
 }
 
 /// Shows the cluster's error beside a field. A missing permission is not the field's fault, and fails the request.

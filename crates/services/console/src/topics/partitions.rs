@@ -16,7 +16,7 @@ use crate::findings::{Findings, capitalized};
 use crate::frame::{Context, Listing, Outcome, fmt, url};
 use crate::history::{self, Panel};
 
-/// Limits how long an unreachable broker delays the page for each request about tiers.
+/// Limits how long an unreachable broker delays the page for each request about tiers, configuration or owners.
 const TIERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Template)]
@@ -81,13 +81,16 @@ impl Partition {
     }
 }
 
+/// Renders the page of the topic in the request's path. Only a failure to describe the topic fails it.
 pub(super) async fn show(context: Context) -> Outcome {
+    // DescribeActivity is Vltava's own API. Its responses become `usage`: the topic's rates, and its logs' offsets and
+    // sizes.
     let names = Some(vec![context.name("topic").into()]);
     let selection = DescribeActivityRequest { names, include_replicas: true, ..DescribeActivityRequest::default() };
     let name = context.name("topic");
     let admin = context.admin().within(TIERS_TIMEOUT);
-    // Findings are the problems that nodes report about the topic. Its owner is the `vltava apply` or the Kubernetes
-    // operator that manages it.
+    // Findings are the problems that nodes report about the topic, and `uses` says who has written and read it last.
+    // Its owner is the `vltava apply` or the Kubernetes operator that manages it.
     let (topic, usage, config, findings, graphs, uses, owners) = tokio::join!(
         super::describe(&context),
         usage::gather(&context, selection),
@@ -99,6 +102,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     );
 
     let topic = topic?;
+    // `only` takes the result for the single topic. After an error, the page is built without the configuration.
     let config = super::only(config).unwrap_or_default();
     // `partial` turns an error into a notice on the page.
     let usage = context.partial("Sizes and rates", usage).and_then(|(mut topics, _)| topics.pop());
@@ -118,6 +122,8 @@ pub(super) async fn show(context: Context) -> Outcome {
     let without_writes = partitions.iter().filter(|partition| partition.obstacle.is_some()).count();
 
     let mut listing = Listing::new(&context, "partition");
+    // `shared_sort_by_key` is a `sort_by_key` that compiles to less code. These orders are ascending, and `page_of`
+    // reverses them if the user has chosen that. By state, the worst partitions come first.
     match listing.sort.as_str() {
         "leader" => partitions.shared_sort_by_key(|partition| partition.leader),
         "state" => partitions.shared_sort_by_key(|partition| {
@@ -128,6 +134,7 @@ pub(super) async fn show(context: Context) -> Outcome {
     }
 
     let mut partitions = listing.page_of(partitions);
+    // The tiers cost requests to the leaders, so they are read only for the partitions on this page.
     let storage = add_tiers(&context, &topic.name, &config, &mut partitions).await;
     let page = Page {
         name: topic.name,

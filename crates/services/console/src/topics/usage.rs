@@ -89,8 +89,9 @@ impl Usage {
     }
 }
 
-/// The selected topics by name, and the number of topics that match without `skip` and `limit`. Fails only if no broker
-/// responds.
+/// The selected topics by name, and the number of topics that match without `skip` and `limit`. `selection` has these
+/// two and the filter, as a request of Vltava's own API DescribeActivity. Fails if the brokers cannot be listed, or if
+/// none of them reports.
 pub(crate) async fn gather(
     context: &Context,
     selection: DescribeActivityRequest,
@@ -107,6 +108,7 @@ pub(crate) async fn gather(
         let response = match response {
             Ok(response) => response,
             Err(error) => {
+                // This adds the sentence to the page's notice about missing information.
                 context.missing(format!("Sizes and rates leave out broker {broker}: {error}"));
                 // A broker that rejects the request is running.
                 if !crate::survey::is_rejection(&error) {
@@ -124,7 +126,9 @@ pub(crate) async fn gather(
     }
 
     for topic in topics.values_mut() {
+        // An offline partition has no leader to report it.
         topic.is_partial = topic.offline > 0 || failure.is_some();
+        // The console also counts the topics of Vltava's services, and the configured ones, as internal.
         topic.is_internal |= context.config().service_topics.contains(&topic.name);
         topic.unreachable.clone_from(&unreachable);
     }

@@ -3,7 +3,8 @@
 use types::NodeId;
 use vltava_client::ConfigEntry;
 
-/// Why writes with `acks=all` fail or wait. `unreachable` are the brokers that do not respond.
+/// Why writes with `acks=all` to a partition fail or wait, as a label, or `None` if nothing prevents them. `min_isr` is
+/// its `min.insync.replicas`, and `unreachable` are the brokers that do not respond.
 pub(crate) fn obstacle(
     leader: Option<NodeId>,
     isr: &[NodeId],
@@ -14,6 +15,7 @@ pub(crate) fn obstacle(
         None => Some("Offline"),
         Some(leader) if unreachable.contains(&leader) => Some("Leader unreachable"),
         _ if isr.len() < min_isr => Some("Below min.insync.replicas"),
+        // A write waits for every member of the ISR, until the controller has removed the unreachable one.
         _ if isr.iter().any(|id| unreachable.contains(id)) => Some("Waits for an unreachable replica"),
         _ => None,
     }

@@ -102,7 +102,7 @@ impl Acls {
         }
 
         // While one request refreshes a copy that has only just expired, the others do not wait for it.
-        // During an outage, they do not wait for as long as the copy may be used at all.
+        // After a failed refresh, they skip the wait for as long as the copy may be used at all.
         let has_failed = !self.retry_at.lock().is_zero();
         let grace = if has_failed { MAX_STALENESS } else { self.refresh };
         if self.refreshing.available_permits() == 0
@@ -179,7 +179,8 @@ impl Acls {
                 Some(Ok(entries)) => {
                     let value = |key: &str| entries.iter().find(|entry| entry.name == key)?.value.as_deref();
                     let mut settings = self.fallback.clone().overlaid(&value).map_err(AdminError::Invalid)?;
-                    // A listener can override the broker's claim name. The service's key covers that case.
+                    // A broker listener can override the claim name, which this does not read. So the service's own
+                    // key, if it is set, takes precedence over the broker's.
                     if self.own_subject_claim().is_some() {
                         settings.subject_claim.clone_from(&self.fallback.subject_claim);
                     }

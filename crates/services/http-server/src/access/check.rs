@@ -24,12 +24,12 @@ impl LoginCheck {
         LoginCheck { purpose: purpose.to_owned(), client, mechanisms: Vec::new() }
     }
 
-    /// Connects to the first server that responds.
-    /// Without SASL settings, it also checks whether the listener is of the expected kind.
+    /// Connects to the first server that responds. Without SASL settings, it also checks the kind of the listener: it
+    /// must have one of `mechanisms`, or no SASL if that list is empty.
     pub async fn run(&self, software_name: &'static str) -> Result<(), ConnectError> {
         let servers = &self.client.bootstrap_servers;
         let mut connection = log_in(&RawDialer::for_brokers(self.client.clone(), software_name), servers).await?;
-        // The connection has authenticated, which shows all.
+        // With SASL settings, `log_in` has authenticated, so nothing is left to check.
         if matches!(self.client.security_protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl) {
             return Ok(());
         }
@@ -42,6 +42,8 @@ impl LoginCheck {
         let response = match call(&mut *connection.stream, handshake_version, &SaslHandshakeRequest { mechanism }).await
         {
             Ok(response) => response,
+            // `call` returns every error as `Unavailable`. With `mechanisms`, the listener must use SASL, and so must
+            // respond to the handshake.
             Err(Failure::Unavailable(cause)) if !self.mechanisms.is_empty() => {
                 return Err(failure(ConnectFailure::Unreachable(cause)));
             }

@@ -148,7 +148,9 @@ impl From<Failure> for HttpError {
 /// reports it.
 async fn present_token(mut connection: RawConnection, token: &str) -> Result<Option<Principal>, Failure> {
     let handshake = SaslHandshakeRequest { mechanism: Mechanism::OAuthBearer.name().into() };
+    // After a handshake of version 1, the token travels in a SaslAuthenticate request.
     let handshake_version = 1;
+    // `is_none` tests for the error code NONE. The handshake fails if the listener does not offer OAUTHBEARER.
     if !ErrorCode::from_code(call(&mut *connection.stream, handshake_version, &handshake).await?.error_code).is_none() {
         return Err(Failure::Rejected);
     }
@@ -162,7 +164,8 @@ async fn present_token(mut connection: RawConnection, token: &str) -> Result<Opt
     let has_tags = apis.any(|api| api.api_key == Api::SaslAuthenticate.code() && api.max_version >= 2);
     request.set_wants_principal(has_tags);
     let response = call(&mut *connection.stream, if has_tags { 2 } else { 1 }, &request).await?;
-    // A broker reports a bad token as a challenge, without an error code (RFC 7628 §3.2.2).
+    // A broker reports a bad token in `auth_bytes`, without an error code (RFC 7628 §3.2.2). After a success, they are
+    // empty.
     match ErrorCode::from_code(response.error_code).is_none() && response.auth_bytes.is_empty() {
         true => reported_principal(&response),
         false => Err(Failure::Rejected),

@@ -12,7 +12,7 @@
 //! |---|---|
 //! | Which keys are there, and when must callers authenticate? | `settings.rs` |
 //! | Which keys does `vltava.identity.dir` stand for? | `identity/` |
-//! | Which keys of the originals stop a start? | `restrictions.rs` |
+//! | Which access keys of Kafka Connect, Confluent or Strimzi stop a start? | `restrictions.rs` |
 //! | How is a password or a token verified? | `login.rs`; remembered in `verifier.rs` |
 //! | Which logins does `--check` try? | `check.rs` |
 //! | Where do the ACLs come from? | `acls.rs` |
@@ -52,15 +52,18 @@ impl Access for ClusterAccess {
         true
     }
 
+    /// Verifies a request's credentials. Returns the caller's principal, and an authorizer with the cluster's ACLs.
     async fn authenticate(&self, credentials: Credentials) -> Result<Grant, HttpError> {
         let principal = match credentials {
             Credentials::Anonymous => {
                 return Err(HttpError::new(401, "authentication is required: send the credentials of a Kafka user"));
             }
+            // The TLS handshake has already verified the certificate.
             Credentials::Certificate(principal) => principal,
             Credentials::Basic { user, password } => self.verifier.password(&user, &password).await?,
-            // The principal is the one that the broker reports, unless the service names a claim of its own. Apache
-            // Kafka reports none, so the token's subject claim decides there.
+            // A broker verifies the token, and reports its principal. If the service has its own
+            // `sasl.oauthbearer.sub.claim.name`, that claim replaces the principal's name, and the groups stay. Apache
+            // Kafka reports no principal, so there the subject claim is read from the token.
             Credentials::Bearer(token) => match (self.verifier.token(&token).await?, self.acls.own_subject_claim()) {
                 (Some(reported), None) => reported,
                 (Some(reported), Some(claim)) => {

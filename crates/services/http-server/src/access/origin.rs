@@ -8,7 +8,8 @@ use axum::http::{HeaderMap, HeaderValue, header};
 
 const HEADER: &str = "x-vltava-origin";
 const MAX_USER_AGENT_BYTES: usize = 512;
-/// The real address follows the one in the header, and must survive the shortening of a change.
+/// Limit on the address from the header. The verified address follows it, and must remain when the history
+/// truncates a long entry.
 const MAX_ADDRESS_BYTES: usize = 128;
 
 /// The caller of a request that may have been forwarded.
@@ -25,9 +26,10 @@ impl Origin {
         Origin { client: source.to_owned(), ..Origin::default() }
     }
 
-    /// `state_topic` is the topic that only the service's instances may write.
-    /// The header's user counts only if the sender is such an instance. Otherwise the claimed address is kept beside
-    /// the verified one.
+    /// The user, the address and the client (its `User-Agent`) to record for a request.
+    ///
+    /// The user in `HEADER` counts only if the sender is an instance of the service, which shows in its permission to
+    /// write `state_topic`. The header's address is only a claim, so it is recorded as `CLAIM via` the verified sender.
     pub fn of(caller: &Caller, headers: &HeaderMap, state_topic: &str) -> Origin {
         let agent = headers.get(header::USER_AGENT).map_or(&[][..], HeaderValue::as_bytes);
         let mut origin = Origin {
@@ -37,6 +39,7 @@ impl Origin {
         };
         let Some([user, address, client]) = forwarded(headers) else { return origin };
 
+        // The users are equal if the instance has forwarded the caller's own password or token.
         let is_replaced = user != origin.user && speaks_for_others(caller, state_topic);
         let claimed = &address[..address.floor_char_boundary(MAX_ADDRESS_BYTES)];
         if is_replaced {
@@ -45,6 +48,7 @@ impl Origin {
         } else if address != origin.address {
             origin.address = format!("{claimed} via {}", origin.address);
         }
+        // Any caller chooses its `User-Agent` freely, so the header's client needs no trust.
         Origin { client, ..origin }
     }
 
@@ -82,9 +86,11 @@ fn forwarded(headers: &HeaderMap) -> Option<[String; 3]> {
 }
 
 /// Whether the sender is an instance of the service, which may name the caller of a request that it forwards.
-/// A password or a token is forwarded. For a caller with a certificate, an instance presents its own. It gains nothing
-/// by naming another caller, because it could write the change to the topic itself.
+/// An instance forwards a caller's password or token, so that request needs no such trust. For a caller with a
+/// certificate, the instance presents its own. It gains nothing by naming another caller, because it could write the
+/// change to the topic itself.
 fn speaks_for_others(sender: &Caller, state_topic: &str) -> bool {
+    // A principal that is not anonymous and has sent no `Authorization` header comes from a certificate.
     let has_certificate = sender.authorization().is_none() && *sender.principal() != Principal::anonymous();
     has_certificate && sender.may(Operation::Write, Resource::topic(state_topic))
 }

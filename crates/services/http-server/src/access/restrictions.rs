@@ -14,7 +14,7 @@ enum Restricts {
     UnlessItIs(&'static str),
     /// A list of Java classes, of which some are known to restrict nothing.
     WithClasses,
-    /// A detail of `authentication.method`. It names the users of a JAAS realm, or some of them.
+    /// In the REST proxy, or beside `authentication.method`. The key names the users of a JAAS realm, or some of them.
     WithMethod,
     /// If it is on beside `access.control.allow.origin`. Without that key, no OPTIONS request is served anyway.
     WithOrigins,
@@ -79,7 +79,8 @@ fn forms<'a>(properties: &'a Properties, name: &'a str) -> impl Iterator<Item = 
     trimmed.filter(move |(key, value)| is_form_of(key, name) && !value.is_empty())
 }
 
-/// Whether the key is one of the table's that needs no warning when it restricts nothing.
+/// Whether the key is in `UNSUPPORTED`, and is not to be reported as unknown when it restricts nothing. A list of
+/// classes is still reported.
 pub(crate) fn is_known(key: &str) -> bool {
     UNSUPPORTED.iter().any(|(name, restricts, _)| !matches!(restricts, WithClasses) && is_form_of(key, name))
 }
@@ -94,9 +95,11 @@ pub(crate) fn asks_for_credentials(properties: &Properties) -> bool {
         || forms(properties, "rest.extension.classes").any(|(_, classes)| classes.contains(BASIC_AUTH_CLASS))
 }
 
-/// Fails for the first key that restricts access and would have no effect.
+/// Fails for the first key in the service's configuration that would restrict access in the original program, but would
+/// have no effect here.
 pub(crate) fn check(service: Service, properties: &Properties) -> Result<(), ConfigError> {
-    // The class for passwords is harmless because `http.authentication` takes its place.
+    // Whether ignoring a class admits no further caller. `BASIC_AUTH_CLASS` is harmless because `http.authentication`
+    // takes its place.
     let is_harmless = |key: &str, class: &str| {
         let name = class.trim().rsplit('.').next().unwrap_or_default();
         let is_replaced = name == BASIC_AUTH_CLASS && key.ends_with("rest.extension.classes");
@@ -104,13 +107,13 @@ pub(crate) fn check(service: Service, properties: &Properties) -> Result<(), Con
     };
 
     for (name, restricts, remedy) in UNSUPPORTED {
-        // The roles `*` and `**` admit every authenticated user.
         let mut restricting = forms(properties, name).filter(|(key, value)| match restricts {
             UnlessItIs(harmless_value) => !value.eq_ignore_ascii_case(harmless_value),
             WithClasses => !value.split(',').all(|class| is_harmless(key, class)),
             WithOrigins => {
                 !value.eq_ignore_ascii_case("false") && get(properties, "access.control.allow.origin").is_some()
             }
+            // The roles `*` and `**` admit every authenticated user, so they restrict nothing.
             WithMethod => (service == Service::Proxy || has_method(properties)) && !matches!(*value, "*" | "**"),
         });
         if let Some((key, _)) = restricting.next() {
@@ -118,7 +121,9 @@ pub(crate) fn check(service: Service, properties: &Properties) -> Result<(), Con
         }
     }
 
-    // A listener's demand for certificates would be ignored under any other prefix than those of `TLS_PREFIXES`.
+    // A key such as `listener.name.internal.ssl.client.auth` demands client certificates on a listener that this
+    // service does not have, because only the prefixes in `TLS_PREFIXES` are read. Only the keys that start with
+    // `listener` can name a listener.
     for name in CLIENT_AUTH_KEYS {
         for (key, value) in forms(properties, name).filter(|(key, _)| key.to_ascii_lowercase().starts_with("listener"))
         {

@@ -42,7 +42,7 @@ pub struct HttpSettings {
     requires_authentication: bool,
     /// Whether `http.authentication=none` says that the service is meant to be open.
     is_declared_open: bool,
-    /// The accidental listener of the service's second server, if it has one.
+    /// The result of `accidental_listener` for the service's second server, if it has one.
     second_accidental: Option<Listener>,
     /// `None` for an open service, and for the console, whose sessions authenticate its users.
     authentication: Option<Authentication>,
@@ -52,11 +52,13 @@ pub struct HttpSettings {
 
 #[derive(Clone, Debug)]
 struct Authentication {
+    /// The SASL listener at which passwords and tokens are verified.
     login: Option<Login>,
     /// Present if the service's own login does not show that `login` works.
     check: Option<LoginCheck>,
     login_cache: Duration,
     acl_refresh: Duration,
+    /// The service's own values for the authorizer settings that the brokers do not reveal.
     fallback: BrokerSettings,
 }
 
@@ -67,18 +69,22 @@ impl std::fmt::Debug for HttpSettings {
 }
 
 impl HttpSettings {
-    /// Reads a service's keys. `cluster` is the service's own connection. If that authenticates, callers must too,
-    /// unless `http.authentication` is `none`.
+    /// Reads a service's keys. `default_listener` applies if they name no listener. `cluster` is the service's own
+    /// connection to Kafka. If that authenticates, callers must too, unless `http.authentication` is `none`.
     pub fn from_properties(
         service: Service,
         properties: &Properties,
         default_listener: &str,
         cluster: &ClientConfig,
     ) -> Result<HttpSettings, ConfigError> {
+        // `restrictions` handles the keys with which Connect and Confluent's services restrict access. `check` fails
+        // for one that would have no effect here. `with_tls_restrictions` makes the `ssl.*` keys that exclude callers
+        // apply even if the listeners have keys under `listeners.https.`.
         restrictions::check(service, properties)?;
         let mut tls_keys = restrictions::with_tls_restrictions(service, properties);
         let server = ServerConfig::from_properties(&tls_keys, default_listener)?;
-        // These keys serve the calls to peers, unless `http.peer.*` has keys for those.
+        // Peers are the service's other instances, to which it forwards requests. Those calls use the listeners' TLS
+        // keys, unless any key has the prefix `http.peer.`.
         tls_keys.retain(|key, _| {
             ["ssl.", "listeners.https.", "listener.name.https."].iter().any(|prefix| key.starts_with(prefix))
         });
@@ -89,6 +95,7 @@ impl HttpSettings {
         // The console's sessions authenticate its users themselves.
         let verifies = requires_authentication && service != Service::Console;
         let authentication = verifies.then(|| authentication(properties, cluster, &server)).transpose()?;
+        // The service reports its problems to the cluster in the name of this group.
         let (group_key, default_group) = service.group();
         Ok(HttpSettings {
             server,

@@ -128,13 +128,15 @@ impl Verifier {
         Some(verified.principal.clone())
     }
 
-    /// Runs `login` within the limit on concurrent logins, and remembers a success for `lifetime`.
+    /// Runs `login` within the limit on concurrent logins, and remembers a success for `lifetime`. A failure is not
+    /// remembered. Returns the principal if the broker has reported it.
     async fn verify(
         &self,
         fingerprint: Fingerprint,
         lifetime: Duration,
         login: impl Future<Output = Result<Option<Principal>, HttpError>>,
     ) -> Result<Option<Principal>, HttpError> {
+        // The lifetime can be what remains of a token's, so it must count from before the wait and the login.
         let expiry = self.clock.monotonic() + lifetime;
         let permit = tokio::time::timeout(QUEUE_TIMEOUT, self.logins.acquire()).await;
         let _permit = permit.map_err(|_| HttpError::new(503, "too many callers are authenticating; retry later"))?;
@@ -144,6 +146,7 @@ impl Verifier {
         }
 
         let principal = login.await?;
+        // The entry's memory is estimated from the principal and its groups, each of which is a `Principal` too.
         let names = principal.iter().flat_map(|principal| principal.groups().iter().chain([principal]));
         let bytes = names.map(|name| size_of::<Principal>() + name.name().len()).sum();
         let verified = Verified { expiry, principal: principal.clone(), bytes };

@@ -99,8 +99,8 @@ fn no_table(name: &str) -> Failure {
     Failure(StatusCode::NOT_FOUND, "NoSuchTableException", format!("there is no table {name}"))
 }
 
-/// Engines probe names that no topic can have, such as those of metadata tables.
-/// Loads the table of this path, if the caller may perform `operation` on it. Such a name gets a 404.
+/// Loads the table of this path, if the caller may perform `operation` on it. Engines probe names that no topic can
+/// have, such as those of metadata tables. Such a name gets a 404.
 async fn find(
     shared: &Shared,
     caller: &Caller,
@@ -249,25 +249,29 @@ fn created(outcome: iceberg::Result<Table>) -> Outcome {
     }
 }
 
-/// Applies an engine's commit. One that creates its table is the second step of a staged creation.
+/// Applies a query engine's commit, which has updates and the requirements that the table must meet for them. A commit
+/// that requires the table not to exist creates it. It completes a staged creation, whose first request has stored
+/// nothing.
 async fn commit(shared: State, caller: Login, path: TablePath, body: Body) -> Outcome {
     let caller = caller?;
     let commit: Commit = parse(&body)?;
+    // A table property names the table's topic, whose ACLs then apply to it. Setting it needs rights on that topic.
     for update in &commit.updates {
         if let Update::SetProperties { updates } = update {
             require_on_new_topic(&caller, updates)?;
         }
     }
 
+    // These routes are served only with the built-in catalog.
     if let (true, Catalog::BuiltIn(catalog)) = (commit.creates(), &shared.lake.catalog) {
-        // The path has the namespace and the table's name, in this order.
+        // `path.0.0` is the namespace, and `path.1` is the table's name.
         require_creation(&caller, &path.1)?;
         check_namespace(&shared, &path.0.0)?;
         return created(catalog.create_from(&path.1, &commit).await);
     }
 
-    // Only the requirements determine a conflict. Another commit that has taken the version meanwhile is not one by
-    // itself.
+    // The catalog returns a conflict for a failed requirement, and also if another commit has stored the next version
+    // first. Only the former is a conflict for the engine, so the commit is tried again on the reloaded table.
     let mut attempts = 0;
     let mut tried_version = None;
     loop {
@@ -286,6 +290,7 @@ async fn commit(shared: State, caller: Login, path: TablePath, body: Body) -> Ou
 
 async fn drop_table(shared: State, caller: Login, Path((namespace, name)): TablePath) -> Outcome {
     let caller = caller?;
+    // The table is loaded only to find its topic. If that fails, the ACLs of its own name apply.
     let topic = require_on_table(&caller, Operation::Delete, &name, &shared.lake.catalog.load(&name).await)?;
     check_namespace(&shared, &namespace)?;
     // The protocol has no flag that accepts a loss, so this drops only a table that its topic can rebuild.

@@ -136,9 +136,9 @@ impl Stored {
         keys.into_iter().filter(|(_, is_ignored)| *is_ignored).map(|(key, _)| key).collect()
     }
 
-    /// `None` if the topic neither has a table nor should have one.
-    /// Otherwise returns the table's entry for the API. `name` is the topic's name, and `topic` is `None` if that topic
-    /// does not exist or was not described. `conditions` is `None` if they could not be read in time.
+    /// The API's entry for the table in `self`, or `None` if the topic neither has a table nor should have one. `name`
+    /// is the topic's name, and `topic` is `None` if that topic does not exist or was not described. `conditions` is
+    /// `None` if they could not be read in time.
     fn describe(
         &self,
         shared: &Shared,
@@ -147,10 +147,12 @@ impl Stored {
         topic: Option<&Topic>,
         conditions: Option<&[Active]>,
     ) -> Option<Value> {
-        // The catalog can have tables of other writers.
+        // The catalog can have tables of other writers, which have no mode.
         let is_own = self.fields.as_ref().is_some_and(|fields| !fields["mode"].is_null());
+        // From here on, `topic` is `Some` only if the service should write its table. That needs `vltava.table.enable`.
         // A topic that is named like a service's internal topic gets no new table, but an existing one continues.
         let topic = topic.filter(|topic| topic.is_enabled && (is_own || !topic.has_service_name));
+        // After a failed load, the table may exist, so it still gets an entry.
         if topic.is_none() && !is_own && self.failure.is_none() {
             return None;
         }
@@ -162,8 +164,10 @@ impl Stored {
             .map(|condition| condition.cause.clone());
         // An obstacle is a reason why the table cannot continue until an operator resumes it, such as deleted records.
         let obstacle = self.progress.as_ref().zip(topic).and_then(|(progress, topic)| progress.obstacle(topic));
+        // A table that cannot be loaded cannot be written either, unless the load has only missed this request's
+        // deadline.
         let stall = self.failure.clone().filter(|_| !self.is_late).or(stall);
-        // The cause of a running table is its difference: why it may have rows that the topic lacks.
+        // A running table has a cause only if it may have rows that the topic lacks. `difference` says why.
         let (state, cause) = match (topic, obstacle, stall) {
             (_, _, None) if self.is_late => ("unknown", self.failure.clone()),
             (None, ..) if self.topic_failure.is_some() => ("unknown", self.topic_failure.clone()),
@@ -222,6 +226,7 @@ async fn count_error_rows(table: &Table) -> Option<i64> {
 async fn conditions(shared: &Shared, topic: Option<&str>) -> Vec<Active> {
     let filter = Subject { topic: topic.map(str::to_owned), ..Subject::default() };
     let mut conditions = health::conditions::read(&shared.admin, &filter).await;
+    // Only the conditions of this service's group count, and not those of brokers or of another table service.
     let owner = Some(Owner::Group(shared.config.group.clone()));
     let reporter = shared.conditions.reporter();
     // This process's own conditions come from its memory instead, because the cluster's copy of them can lag.
@@ -303,6 +308,7 @@ pub(super) async fn list(shared: &Shared, deadlines: Deadlines, is_visible: impl
         others.remove(&topic.name);
     }
     let others = others.into_iter().filter(|name| is_visible(name)).cloned().collect();
+    // `None` requests the conditions of all topics.
     let (read, failures) = tokio::join!(
         read_cluster(shared, names, None, deadlines.cluster),
         undescribed(shared, others, deadlines.cluster)
@@ -329,6 +335,7 @@ pub(super) async fn list(shared: &Shared, deadlines: Deadlines, is_visible: impl
 
 /// `GET /tables/T`: describes the table of the topic `name` in detail. `None` if it neither has one nor should have
 /// one.
+/// `own_url` is the URL of this service's own catalog. `shows_columns` is false if the caller lacks Read on the topic.
 pub(super) async fn one(
     shared: &Shared,
     deadlines: Deadlines,
@@ -350,7 +357,7 @@ pub(super) async fn one(
         return Ok(None);
     };
 
-    // Each partition shows the next offset that the table reads, and the end of its log.
+    // Each partition shows the next offset that the table reads (`position.0`), and the end of its log.
     let positions = stored.progress.as_ref().map_or(&[][..], |progress| &progress.positions);
     let logs = topic.as_ref().map_or(&[][..], |topic| &topic.logs);
     let partition = |index: usize| {

@@ -18,12 +18,14 @@ pub(super) async fn table_name(shared: &Shared, topic: &str) -> Result<String> {
         return Ok(topic.table_name());
     }
     let catalog = &shared.lake.catalog;
+    // A catalog or a table that cannot be read counts as not naming the topic.
     let mut names = catalog.names().await.unwrap_or_default();
     // The topic's own name is the most likely.
     names.sort_by_key(|name| name != topic);
     let loads: Vec<_> = names.iter().map(|name| catalog.load(name)).collect();
     let mut tables = stream::iter(loads).buffered(MAX_CONCURRENT_LOADS);
     while let Some(loaded) = tables.next().await {
+        // `topic_of` returns the topic in the table's properties, or else the table's own name.
         if let Some(table) = loaded.ok().flatten().filter(|table| topic_of(table) == topic) {
             return Ok(table.name);
         }
@@ -35,9 +37,12 @@ pub(super) fn not_own(table: &Table) -> Error {
     Error::Stopped(format!("the table {} was not created from this topic", table.name))
 }
 
-/// Returns the obstacle, the difference and the errors that it has accepted. `None` if there is no table.
-/// An obstacle stops a table, as deleted records do. A difference says why the table may have rows that the topic
-/// lacks. The list is empty if there was nothing to accept.
+/// Lets the table of the topic `name` continue after an operator has accepted its problems, and returns their
+/// descriptions. The list is empty if there were none, and `None` means that there is no table.
+///
+/// The problems are in the table's `Progress`, which the service stores with each commit and which has its offsets in
+/// the topic. An obstacle stops the table, for example because records were deleted before it read them. A difference
+/// says why the table may have rows that the topic lacks. The errors are those that rows keep having.
 pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<String>>> {
     check_not_standby(shared, name).await?;
     let table_name = table_name(shared, name).await?;
@@ -48,7 +53,8 @@ pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<Str
         // A table without progress has no commit of the service yet.
         let Some(progress) = Progress::of(&table)? else { return Ok(Some(Vec::new())) };
 
-        // The logs are described after the load, so that they are not behind the table.
+        // This describes the topic with the offsets of its logs. It follows the load, because the table's offsets could
+        // otherwise be beyond the described ends, which would look like an obstacle.
         let gone = || Error::Stopped(format!("the topic {name} does not exist, so its table has nothing to resume"));
         let topic = shared.describe_whole(name).await?.ok_or_else(gone)?;
         // After a mirror's switch to another cluster, only that cluster may change the table.
@@ -56,6 +62,7 @@ pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<Str
 
         let mut accepted: Vec<String> =
             progress.obstacle(&topic).into_iter().chain(progress.difference.clone()).collect();
+        // `resumed` clears both. The affected partitions continue at the start of their logs.
         let mut resumed =
             if accepted.is_empty() { progress.clone() } else { progress.resumed(&topic, shared.lake.clock.now_ms()) };
         if !progress.errors.is_empty() {
@@ -63,8 +70,8 @@ pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<Str
         }
         if !accepted.is_empty() {
             resumed.errors.clear();
-            // Rows whose records are lost get a bound on their timestamps, which tells them from later rows at the same
-            // offsets.
+            // A table with upserts can have rows whose records are lost. This stores an upper bound of their
+            // timestamps, which tells them from later rows at the same offsets.
             resumed.date_lost_rows(&table).await?;
             // The new commit id makes a running writer notice the change. The commit changes no file.
             let resumed = Progress { commit: shared.lake.new_commit_id(), ..resumed };
@@ -76,7 +83,7 @@ pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<Str
 
     let accepted = accepted.await?;
     if accepted.as_ref().is_some_and(|accepted| !accepted.is_empty()) {
-        // This makes the engine open the table's writer again at once.
+        // The service's engine, which runs the tables' writers, then opens this one again at once.
         shared.changed.lock().insert(name.to_owned());
     }
     Ok(accepted)
@@ -104,7 +111,7 @@ async fn check_drop(shared: &Shared, name: &str, table_name: &str, discards_rows
     let table = match shared.lake.catalog.load(table_name).await {
         Ok(Some(table)) => table,
         Ok(None) => return Ok(()),
-        // A corrupt table can be dropped too, if its name shows whose it is.
+        // A corrupt table can be dropped too, but only in the service's own catalog, and if its name shows whose it is.
         Err(error) if is_external || table_name != name => return Err(error.into()),
         Err(_) if discards_rows => return Ok(()),
         Err(error) => return Err(unchecked(error.into())),

@@ -17,6 +17,8 @@ pub(super) async fn print(shared: State, caller: Caller) -> Result<Response, Htt
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], registry.print()).into_response())
 }
 
+/// Adds the metrics to `page`: those of the process, those of each topic whose table it writes, and its conditions, the
+/// problems that it reports to operators.
 fn collect(shared: &Shared, page: &mut Page) {
     let tables = shared.assigned.lock().clone();
     page.gauge("vltava_tables_assigned", &[], tables.len() as f64);

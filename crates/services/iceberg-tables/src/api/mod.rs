@@ -98,6 +98,8 @@ async fn list(shared: State, caller: Caller, uri: Uri) -> Result<Response, HttpE
     Ok(ok(&describe::list(&shared, deadlines(&uri)?, is_visible).await?))
 }
 
+/// `GET /tables/T`: the details of a topic's Iceberg table. They include the URL at which query engines reach the
+/// catalog. What cannot be read before the deadlines is left out.
 async fn describe(
     shared: State,
     caller: Caller,
@@ -106,7 +108,7 @@ async fn describe(
     uri: Uri,
 ) -> Result<Response, HttpError> {
     require(&caller, Operation::Describe, &topic)?;
-    // The columns' names can come from the records.
+    // The columns' names can come from the records, so only a caller who may read those sees them.
     let shows_columns = caller.may(Operation::Read, Resource::topic(&topic));
     Ok(ok(&describe::one(&shared, deadlines(&uri)?, &topic, &own_url(&shared, &headers), shows_columns)
         .await?
@@ -115,6 +117,7 @@ async fn describe(
 
 async fn resume(shared: State, caller: Caller, Path(topic): Path<String>) -> Result<Response, HttpError> {
     require(&caller, Operation::Alter, &topic)?;
+    // `accepted` lists what the table continues despite, such as deleted records that have stopped it.
     let accepted = manage::resume(&shared, &topic).await?.ok_or_else(|| no_table(&topic))?;
     Ok(ok(&serde_json::json!({"topic": topic, "accepted": accepted})))
 }
@@ -124,6 +127,7 @@ async fn empty(shared: State, caller: Caller, Path(topic): Path<String>) -> Resu
 }
 
 async fn rebuild(shared: State, caller: Caller, Path(topic): Path<String>, uri: Uri) -> Result<Response, HttpError> {
+    // With `undo-edits`, the rebuild may bring back deleted rows, and undo other engines' updates and inserts.
     let reset = Reset::Rebuild { discards_rows: discards_rows(&uri), undoes_edits: has_flag(&uri, "undo-edits=true") };
     reset_table(&shared, &caller, &topic, reset).await
 }
@@ -136,6 +140,7 @@ async fn reset_table(shared: &Shared, caller: &Caller, topic: &str, reset: Reset
     Ok(ok(&serde_json::json!({"topic": topic})))
 }
 
+/// Whether the caller accepts the loss of rows that the topic can no longer rebuild.
 fn discards_rows(uri: &Uri) -> bool {
     has_flag(uri, "discard-rows=true")
 }

@@ -106,7 +106,8 @@ fn check_enabled(topic: &Topic) -> Result<()> {
     )))
 }
 
-/// Commits a snapshot without rows. The columns get the types of the records, the newest of which is first.
+/// Commits a snapshot without rows. The columns get the types of the records in `newest`, whose newest is first.
+/// `progress` is the writer's state, such as its offsets, which the commit stores in place of the table's present one.
 pub(crate) async fn start_over(
     lake: &Lake,
     table: &Table,
@@ -116,13 +117,15 @@ pub(crate) async fn start_over(
 ) -> Result<()> {
     let mode = Mode::of(table).ok_or_else(|| not_own(table))?;
     let stored = Progress::of(table)?.unwrap_or_else(|| progress.clone());
-    // `rows` only derives the new schema. Its rows are never written.
+    // `rows` only derives the new schema. Its rows are never written. It starts with the columns that records cannot
+    // bring back, keeps what is known of the source's renames, and adds the columns that the topic's configs declare.
     let mut rows = Rows::starting_over(table)?;
     rows.renames = stored.renames.without_rows();
     rows.declare(&topic.options.columns);
 
     let old_schema = table.metadata.schema()?;
-    // A declaration can have the name from before a rename.
+    // The new schema takes over the fields' former names first, because a declaration can have the name from before a
+    // rename.
     let widens_json_numbers = false;
     rows.learn_from(&old_schema, widens_json_numbers);
     // Change events are rows of a database, so each of their values has a valid type.
@@ -144,11 +147,13 @@ pub(crate) async fn start_over(
         if let Err(id) = decoder.decode(record, topic.options.format) {
             fetch_schema(lake, id).await?;
         }
+        // Of a change event, `row_of` returns only the row. A record without a row, or in no usable format, is skipped.
         let value =
             decoder.decode(record, topic.options.format).ok().and_then(|envelope| debezium::row_of(envelope, mode));
         let Some(value @ (Value::Json(..) | Value::Typed(..))) = value else { continue };
 
-        // A schema shows all types at once. JSON shows only those of its values.
+        // A schema shows all types at once, so the first record that has one ends the loop. JSON without a schema shows
+        // only the types of its values, so older records are read too.
         is_json = matches!(value, Value::Json(_, None));
         if let Value::Json(text, None) = &value {
             strays.count(text);
@@ -184,13 +189,15 @@ pub(crate) async fn start_over(
     rows.learn_from(&old_schema, is_json);
 
     // Each value of a change event gets a column anyway.
-    // A rebuild remembers the old columns' types, so that each value that had a column before gets one again.
+    // A rebuild remembers the old columns' types, so that each value that had a column before gets one again. Only a
+    // rebuild has offsets in `rebuilt_below`.
     let needs_types = !progress.rebuilt_below.is_empty() && !mode.has_change_events();
     let former_types = if needs_types { stored.former_types.with(old_schema.root()) } else { FormerTypes::default() };
 
     let commit = lake.new_commit_id();
     let schema = (rows.schema != old_schema).then_some((&rows.schema, rows.last_id));
-    // `columns_commit` lets a later load detect a rollback to a snapshot from before these columns.
+    // `columns_commit` is the last reset that has changed the columns. With it, a later load detects that a user has
+    // rolled the table back to an older snapshot, whose rows the present columns may not show.
     let columns_commit = if schema.is_some() { Some(commit.clone()) } else { stored.columns_commit };
     let renames = rows.renames.clone();
     let progress = Progress { commit, was_reset: true, columns_commit, renames, former_types, ..progress };
@@ -199,6 +206,7 @@ pub(crate) async fn start_over(
 
 /// The last records that have a value, the newest first.
 async fn newest_records(shared: &Shared, topic: &Topic) -> Result<Vec<ConsumerRecord>> {
+    // A log is `None` if its leader has not responded, which `describe_whole` has ruled out.
     let logs = (0..).zip(&topic.logs).filter_map(|(index, log)| Some((index, (*log)?)));
     let ranges = logs.map(|(index, log)| {
         (TopicPartition::new(topic.name.as_str(), index), log.start.max(log.end - TAIL_OFFSETS)..log.end)

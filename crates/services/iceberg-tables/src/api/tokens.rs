@@ -1,8 +1,9 @@
-//! OAuth's client credentials flow, which is the only way in which most engines send a password.
+//! OAuth's client credentials flow, the only way in which most query engines send a password to an Iceberg catalog.
 //!
 //! A token is its expiry, the user's name and the password, encrypted with AES-256-GCM. Each request verifies the password
 //! again, so a token ends when the password changes. The key is a file in the store, so tokens need no memory, and work
-//! with every process of a group and after a restart. Java's client would not replace a token that is rejected early.
+//! with every process of a group and after a restart. That matters because Java's client would not replace a token that
+//! is rejected before its expiry.
 
 use std::sync::Arc;
 
@@ -20,13 +21,13 @@ use crate::lake::Lake;
 
 const TOKEN_PREFIX: &str = "vltava-token.";
 const LIFETIME_SECONDS: i64 = 3600;
-/// It is beside the directories of the namespaces, so engines need no access to it.
+/// The key's file is beside the directories of the namespaces, so engines need no access to it.
 const KEY_FILE: &str = "vltava-token.key";
 /// A token's content is padded to a multiple of this, which hides the length of the password.
 const PADDING_BYTES: usize = 128;
 const TOKEN_EXCHANGE: &str = "urn:ietf:params:oauth:grant-type:token-exchange";
 
-/// Also accepts this service's tokens.
+/// Authenticates as `passwords` does, and also accepts this service's tokens.
 pub(crate) struct TokenAccess {
     passwords: Arc<dyn Access>,
     lake: Arc<Lake>,
@@ -112,12 +113,13 @@ impl Access for TokenAccess {
     }
 }
 
-/// `POST /v1/oauth/tokens`.
+/// `POST /v1/oauth/tokens`: issues a token for a Kafka user's name and password, sent as the client id and secret.
 pub(super) async fn issue(access: &TokenAccess, headers: &HeaderMap, body: &Body) -> Response {
     let form = Query::parse(&String::from_utf8_lossy(body.bytes()));
     let failed =
         |status, error: &str, cause: &str| json_response(status, &json!({"error": error, "error_description": cause}));
-    // Java's client renews a token by an exchange. That needs the password too, so a token cannot prolong itself.
+    // Iceberg's Java client renews a token by an exchange. Here that needs the password too, and the old token is
+    // ignored, so a token cannot prolong itself.
     if !matches!(form.get("grant_type"), Some("client_credentials" | TOKEN_EXCHANGE)) {
         return failed(StatusCode::BAD_REQUEST, "unsupported_grant_type", "use the grant type client_credentials");
     }

@@ -20,21 +20,25 @@ pub(super) enum Job {
 }
 
 impl Job {
-    /// Returns the writer, ready for more records. An error ends the writer. `Error::Dormant` is no failure: it means
-    /// that this process should not write the table at present.
+    /// Runs the job for the Iceberg table of the topic `name`, and returns the writer, ready for more records. An error
+    /// ends the writer. `Error::Dormant` is no failure: it means that this process should not write the table at
+    /// present.
     pub(super) async fn run(self, shared: &Shared, name: &str) -> Result<Box<Writer>> {
         match self {
             Job::Open(state) => {
-                // The list of enabled topics lags. A table that was disabled and dropped since must not be rebuilt.
+                // The list of topics that have a table enabled can be out of date, so the topic is described again. A
+                // table that was disabled and dropped since must not be rebuilt.
                 let topic =
                     shared.describe_whole(name).await?.filter(|topic| topic.is_enabled).ok_or(Error::Dormant)?;
-                // The table of a mirror's read-only copy is written by the primary cluster.
+                // A mirror keeps a read-only copy of another cluster's topic, and the rehearsal of a restore has such
+                // copies too. The other cluster writes the table.
                 if is_standby(&shared.admin, name).await? {
                     return Err(Error::Dormant);
                 }
                 let mut writer = Writer::open(shared.lake.clone(), state, Arc::new(topic)).await?;
-                // A topic that is named like a service's internal topic gets no table. A name can mislead, so it
-                // ends no table that exists. Providing `Need::Exclusion` always fails.
+                // A topic that is named like an internal topic of Connect or a Schema Registry may have secrets, and
+                // gets no table. A name can mislead, so a table that exists continues. `Need::Exclusion` takes the
+                // topic off the list, and always fails.
                 if writer.topic.has_service_name && !writer.has_table() {
                     provide(shared, &mut writer, Need::Exclusion).await?;
                 }
@@ -42,7 +46,8 @@ impl Job {
             }
             Job::Provide(mut writer, mut need, record) => loop {
                 provide(shared, &mut writer, need).await?;
-                // The record may need something else next, such as a table after its schema.
+                // `append` does no I/O. It fails with what must happen first, such as a schema lookup, a new table or a
+                // commit. One record can have several such needs, one after another.
                 match record.as_ref().map(|record| writer.append(record)) {
                     Some(Err(next)) => need = next,
                     _ => return Ok(writer),

@@ -103,7 +103,9 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
-    /// Reads records and runs jobs until `stop` is cancelled, and then commits what is buffered.
+    /// Reads records and runs jobs until `stop` is cancelled, and then commits what is buffered. A *writer* buffers the
+    /// rows of one topic for its Iceberg table. A *job* is a task that opens a writer, does the I/O that it needs, or
+    /// closes it.
     pub(crate) async fn run(shared: Arc<Shared>, stop: CancellationToken) {
         let mut engine = Engine { shared, slots: HashMap::new(), consumer: None, jobs: JoinSet::new(), memory: 0 };
         let mut ticks = tokio::time::interval(TICK);
@@ -111,7 +113,7 @@ impl Engine {
 
         loop {
             // The allocator keeps freed memory for a while. A purge returns it to the system if the process is too
-            // large.
+            // large. There is no limit if the service runs inside a node, whose broker decides that.
             if let Some(resident_bytes) = engine.shared.config.purge_above_bytes
                 && runtime::heap::has_allocated(HEAP_CHECK_BYTES)
             {
@@ -120,17 +122,19 @@ impl Engine {
 
             let may_read = engine.jobs.len() < MAX_JOBS && engine.memory <= engine.shared.config.buffer_bytes;
             let consumer = engine.consumer.as_mut().filter(|_| may_read);
-            // Without a consumer, this yields `None`, which disables its branch below.
+            // Without a consumer, or while `may_read` is false, this yields `None`, which disables its branch below.
             let record = async { Some(consumer?.stream().next().await) };
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
                 Some(Ok((name, outcome))) = engine.jobs.join_next() => {
                     engine.finish(&name, outcome);
+                    // `schedule` starts the jobs that are due, the most overdue first.
                     engine.schedule();
                 }
                 _ = ticks.tick() => {
-                    // `follow` applies the changes of the topics, of the group and of the consumer's positions.
+                    // `follow` applies the changes of the topics, of the consumer's positions, and of the group that
+                    // divides the tables among the processes.
                     engine.follow();
                     engine.schedule();
                 }
@@ -139,6 +143,7 @@ impl Engine {
                         Ok(()) => tokio::task::yield_now().await,
                         Err(error) => engine.on_consumer_error(error).await,
                     }
+                    // Over the memory limit, this makes the largest writers flush or commit.
                     engine.relieve_memory();
                 }
             }
@@ -182,6 +187,7 @@ impl Engine {
                 // The stream borrows the consumer, which `start` needs to pause the table's partitions.
                 drop(stream);
                 let name = record.partition.topic.clone();
+                // The job does the I/O that the writer needs, and then appends this record.
                 self.start(&name, |writer| Job::Provide(writer, need, Some(record)));
                 break;
             }
@@ -303,7 +309,9 @@ impl Engine {
         let pause = match error {
             // The table was changed elsewhere, which is no failure. A new writer starts from its present state.
             Error::Superseded => TICK,
-            // This process should not write the table, so there is nothing to report.
+            // This process should not write the table, so there is nothing to report. `Dormant` means that the topic is
+            // gone, belongs to another process or is a mirror's copy. `OfService` means that only the pattern has
+            // selected a service's topic.
             Error::Dormant | Error::OfService => {
                 slot.recover();
                 RECHECK_INTERVAL

@@ -84,6 +84,7 @@ async fn read(shared: &Shared, mut scan: LogScan) -> Result<LogKeys> {
     let name = scan.topic.name.clone();
     let mut specs = Vec::new();
     let mut ends = BTreeMap::new();
+    // Each partition to read comes with the offset at which to stop, and with a time if older records do not matter.
     for (index, since_ms, end) in scan.ranges() {
         let partition = TopicPartition::new(name.as_str(), index);
         specs.push((partition.clone(), since_ms.map_or(OffsetSpec::Earliest, OffsetSpec::Timestamp)));
@@ -95,6 +96,7 @@ async fn read(shared: &Shared, mut scan: LogScan) -> Result<LogKeys> {
         let end = ends[&partition];
         // Without an offset, no record is as new as the requested time, so the range is empty.
         let start = listed.map_err(failed)?.offset.unwrap_or(end);
+        // The scan must know where it has begun, because it proves nothing about the records before that offset.
         scan.begin_at(partition.partition, start);
         ranges.insert(partition, start..end);
     }
@@ -106,7 +108,8 @@ async fn read(shared: &Shared, mut scan: LogScan) -> Result<LogKeys> {
         }
     }
 
-    // The new description shows whether the log has been truncated, trimmed or recreated during the scan.
+    // `describe_whole` describes the topic with the state of each log. From that, `finish` learns whether retention has
+    // deleted records during the scan. It fails if a truncation or a recreation has made the scan invalid.
     let topic = shared.describe_whole(&name).await?.ok_or_else(|| failed("it has been deleted"))?;
     scan.finish(&topic)
 }

@@ -1,4 +1,8 @@
 //! Which tables the engine has, and which of them get a job next.
+//!
+//! The engine writes topics to Iceberg tables. Each table has a `Slot`, whose phase is `Closed` (it has no writer until
+//! a given time), `Reading` (its writer takes records) or `Busy`. A busy table has a *job*, a background task that
+//! opens it or commits its writer. A *condition* is a problem that is reported to operators.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -25,7 +29,8 @@ const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 
 impl Engine {
-    /// Follows the topics, the group and the consumer's positions.
+    /// Updates the slots from the latest description of the enabled topics, the group's members and the consumer's
+    /// positions. `close` drops a writer with its uncommitted rows, whereas `Job::Close` commits them first.
     pub(super) fn follow(&mut self) {
         let shared = self.shared.clone();
         let now = Instant::now();
@@ -53,33 +58,39 @@ impl Engine {
             let topic = topics.get(&name);
             let has_room = self.jobs.len() < MAX_SCHEDULED_JOBS;
             let Some(slot) = self.slots.get_mut(&name) else { continue };
-            // The second value is `None` if this process should no longer write the table. `Dormant` and `Superseded`
-            // close a writer without raising a condition.
+            // The second value is `None` if this process should no longer write the table. Neither `Dormant`, which
+            // means that, nor `Superseded` raises a condition. After `Superseded`, a new writer starts from the table's
+            // last commit.
             match (&mut slot.phase, topic.filter(|_| members.owns(&name))) {
                 // A job has the writer, so the note of a change is kept for a later tick.
                 (Phase::Busy, _) => shared.changed.lock().extend(changed.get(&name).cloned()),
                 (Phase::Closed(_), None) => self.remove(&name),
                 (Phase::Closed(_), Some(topic)) => slot.state.measure_lag(topic),
-                // The new owner reads the rest again.
+                // Another process owns the topic. `close` discards the uncommitted rows, and the new owner reads them.
                 (Phase::Reading(_), None) if topic.is_some() => self.close(&name, &Error::Dormant),
                 // The topic is disabled or deleted, so the writer commits what it has as soon as a job is free.
                 (Phase::Reading(_), None) if has_room => self.start(&name, |writer| Job::Close(writer, Error::Dormant)),
                 (Phase::Reading(_), None) => {}
                 (Phase::Reading(_), Some(_)) if changed.contains(&name) => self.close(&name, &Error::Superseded),
                 (Phase::Reading(writer), Some(topic)) => {
+                    // Only a description that is newer than the writer's counts. Another id means that the topic was
+                    // recreated.
                     if topic.described_ms > writer.topic.described_ms {
                         if topic.id != writer.topic.id || topic.options.needs_new_writer(&writer.topic.options) {
                             self.close(&name, &Error::Superseded);
                             continue;
                         }
                         writer.observe(topic.clone());
-                        // Maintenance takes the table's retention from `writing`.
+                        // The task that maintains the tables takes their retention from `writing`.
                         shared.writing.lock().insert(name.clone(), topic.options.retention_ms);
                     }
 
+                    // `log_failure` says why a partition's offsets could not be listed. This raises or clears the
+                    // condition for that.
                     let stalled = |cause| TABLE_STALLED.because(cause).topic(&name).key("partitions");
                     slot.silent_leader.set(topic.log_failure.as_ref().map(stalled));
-                    // This starts or completes a scan of the log, if the writer may have missed deletes.
+                    // If compaction may have removed tombstones before the writer read them, this starts or completes a
+                    // scan of the log for the keys that are gone.
                     slot.scans.follow(&shared, writer);
                     if slot.is_stuck(now) {
                         let error = Error::Unavailable("the brokers do not return its records".to_owned());
@@ -90,6 +101,7 @@ impl Engine {
             }
         }
 
+        // This publishes the memory of all writers' buffers.
         shared.buffered_bytes.store(self.memory, Relaxed);
     }
 
@@ -105,6 +117,7 @@ impl Engine {
             opened: now,
             worked: now,
             committed: None,
+            // `moved` is when the writer's offsets last changed, and their sum.
             moved: (now, 0),
             retry: self.shared.conditions.retry(RETRY_BACKOFF),
             failed_at: None,
@@ -134,7 +147,8 @@ impl Engine {
             let Some(slot) = self.slots.get_mut(&name) else { continue };
             match &slot.phase {
                 Phase::Reading(writer) => {
-                    // A check must not delay the next commit.
+                    // Without changes, the job only checks the table, which must not delay the next commit. `None`
+                    // means that no record is waiting for the job.
                     slot.committed = if writer.has_changes() { Some(now) } else { slot.committed };
                     self.start(&name, |writer| Job::Provide(writer, Need::Commit, None));
                 }
@@ -162,6 +176,7 @@ impl Engine {
             let Some((name, memory)) = largest.map(|(name, slot)| (name.clone(), slot.memory)) else { return };
             idle_memory -= memory;
             self.start(&name, |writer| {
+                // `relief` is the action that frees the most memory.
                 let need = writer.relief();
                 Job::Provide(writer, need, None)
             });
@@ -180,8 +195,9 @@ impl Slot {
         };
         let interval = writer.topic.options.commit_interval;
         if !writer.has_changes() {
-            // A table with a reported difference or errors is checked often, so that a `resume` through another process
-            // soon ends its conditions.
+            // A difference is a reason why the table may have rows that the topic lacks. A table with one or errors
+            // is checked often, so that a `resume` through another process soon ends its conditions. `worked` is the
+            // end of the last job.
             let has_difference = writer.committed.difference.is_some() || !writer.committed.errors.is_empty();
             return Some(
                 self.worked

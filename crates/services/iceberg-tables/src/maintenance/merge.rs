@@ -18,7 +18,7 @@ use crate::rows::{KafkaColumn, check_schema, kafka_field};
 /// A file is rewritten when this share of its rows is deleted.
 const MAX_DELETED_PERCENT: i64 = 30;
 const MAX_MERGED_FILES: usize = 200;
-/// The most merges of one table before the next table has its turn.
+/// The maximum number of steps for one table before maintenance moves to the next table.
 const MAX_MERGES: usize = 8;
 /// A row group of at least this size is copied without decoding it, if it has no deletes and the current schema.
 const MIN_COPIED_BYTES: i64 = 256 << 10;
@@ -165,6 +165,7 @@ async fn rewrite(
         }
 
         let deleted = live.deleted_positions(&table.files, data).await?;
+        // For each row group, `rows` is the range of its rows' positions, and `bytes` is its size in the file.
         for (index, (rows, bytes)) in reader.groups().into_iter().enumerate() {
             let has_deletes = deleted
                 .get(deleted.partition_point(|position| *position < rows.start))
@@ -231,9 +232,12 @@ async fn commit(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) -> 
 
 /// Applies the work to the table's current version. Returns false if the work no longer applies to it.
 async fn attempt(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) -> Result<bool> {
-    // The writer holds the same lock during its commits, so the two do not conflict.
+    // The task that writes the topic's records to the table holds this lock during its commits, so the two do not
+    // conflict.
     let _writer_waits = state.index.lock().await;
+    // `load_own` returns `None` if the table is gone, or is not one that this service writes from the topic `name`.
     let Some(table) = lake.load_own(state, name).await? else { return Ok(false) };
+    // The argument is the id of the column whose upper bounds are read. None are needed here.
     let no_bounded_column = 0;
     let live = table.live_files(no_bounded_column).await?;
     let by_path: HashMap<&str, &LiveFile> = live.data.iter().map(|data| (data.file.path.as_str(), data)).collect();
@@ -250,11 +254,13 @@ async fn attempt(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) ->
     let mut change = Change::default();
     if matches!(work, Work::Tidy) {
         change.removed = live.dangling_deletes();
+        // `keeps_rows` declares that the snapshot changes files, but no row of the table.
         change.keeps_rows = true;
     }
 
     if let Work::Merge { file, inputs, begun_ms } = work {
-        // An older file may already have been deleted as an orphan.
+        // Maintenance deletes an uncommitted file as an orphan after `orphan.retention.ms`. `is_fresh` allows half of
+        // that time, so that the commit cannot refer to a deleted file.
         if !lake.is_fresh(begun_ms) {
             return Err(Error::Unavailable("a merge took longer than half of `orphan.retention.ms`".to_owned()));
         }
@@ -270,7 +276,8 @@ async fn attempt(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) ->
             }
         }
 
-        // Another engine has added these since the plan. They would not apply to the new file.
+        // Another engine has added equality deletes since the plan. They apply only to older files, so their rows would
+        // come back in the new one.
         if live.has_equality_deletes {
             return Ok(false);
         }
@@ -285,11 +292,13 @@ async fn attempt(lake: &Lake, state: &TableState, name: &str, work: Work<'_>) ->
         }
     }
 
+    // `deletes_of` has the delete files that refer only to this data file. Those that it shares with others stay.
     for data in replaced {
         change.removed.push(data);
         change.removed.extend(live.deletes_of(data));
     }
-    // The snapshot repeats the table's progress, because maintenance moves no offset.
+    // The progress is the topic offsets up to which the table has the records. Maintenance moves none, so the new
+    // snapshot repeats it.
     lake.commit(&table, change, Progress::of(&table)?.as_ref()).await.map(|_| true)
 }
 

@@ -23,30 +23,34 @@ use crate::Shared;
 struct History {
     /// The number of commits at the last merge that has left nothing to do.
     commits: Option<u64>,
-    /// When the last sweep succeeded. A sweep deletes the files that no snapshot needs.
+    /// When the last round with a sweep succeeded. A sweep deletes the files that no snapshot needs.
     swept: Instant,
-    /// Ends with the table's assignment.
-    /// It holds the condition `table-unmaintained`.
+    /// Holds the condition `table-unmaintained`, which reports failures in the cluster's health. The condition ends
+    /// when the table is no longer assigned to this process.
     raiser: Raiser,
 }
 
-/// At each interval, merges the files of the tables that have new commits, and sweeps those that are due.
+/// At each interval, merges the files of the tables that have new commits, and sweeps those that are due. A table is
+/// identified by its topic's name. It never returns.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let settings = shared.lake.maintenance;
-    // So an unreferenced file outlives `orphan.retention.ms` by about a quarter of it.
+    // With this interval, an unreferenced file outlives `orphan.retention.ms` by about a quarter of it.
     let sweep_interval = Duration::from_millis(settings.orphan_retention_ms.unsigned_abs() / 4);
     let mut histories: HashMap<String, History> = HashMap::new();
 
     loop {
         tokio::time::sleep(settings.interval).await;
+        // `assigned` has this process's tables, sorted by name. `writing` leaves out those that an error has stopped,
+        // and those that are not written here, such as that of a mirror's copy. It has each table's retention in
+        // milliseconds.
         let tables = shared.writing.lock().clone();
         let assigned: Vec<String> = shared.assigned.lock().keys().cloned().collect();
         histories.retain(|name, _| assigned.binary_search(name).is_ok());
 
         for (name, retention_ms) in tables {
             let Some(state) = shared.assigned.lock().get(&name).cloned() else { continue };
-            // A process that restarts often must sweep too, and not all its tables at once.
-            // So the first sweep comes after a random part of the interval.
+            // The first sweep comes after a random part of the interval. So a process that restarts often sweeps too,
+            // and does not sweep all its tables at once.
             let earlier = sweep_interval.mul_f64(shared.lake.random.next_u64() as f64 / u64::MAX as f64);
             let history = histories.entry(name.clone()).or_insert_with(|| History {
                 commits: None,
@@ -61,7 +65,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             }
 
             let work = async {
-                // A merge that keeps failing must not keep old files from being deleted.
+                // This merges small files, and removes those beyond the retention. Its error is returned last, because
+                // a merge that keeps failing must not keep old files from being deleted.
                 let merged = merge_and_trim(&shared.lake, &state, &name, retention_ms).await;
                 if sweeps {
                     sweep(&shared.lake, &state, &name).await?;
@@ -69,6 +74,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 merged
             };
 
+            // A panic fails only this table's round, and the other tables are still maintained.
             let caught = AssertUnwindSafe(work).catch_unwind().await;
             let is_of_store = matches!(&caught, Ok(Err(error)) if error.is_of_store());
             let outcome = match caught {
@@ -86,7 +92,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             }
 
             let failure = outcome.err().map(|cause| TABLE_UNMAINTAINED.because(cause).topic(&name));
-            // An outage of the object store explains the condition only if a request to the store has failed.
+            // This raises the condition, or clears it after a success. If a request to the object store has failed, an
+            // outage of the store can be reported as its cause.
             history.raiser.set(failure.map(|condition| condition.waiting_for_store(is_of_store)));
         }
     }

@@ -22,7 +22,7 @@ pub(super) struct Binding {
     pub(super) sources: Vec<Option<(usize, Binding)>>,
     /// The children of the shape that have no column.
     pub(super) unbound: Vec<usize>,
-    /// The struct around a top-level shape that is none.
+    /// The struct that wraps a top-level shape which is not a struct itself.
     pub(super) wrapper: Option<Shape>,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct Terms {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Way {
     Exact,
-    /// Its type may be a promotion of theirs.
+    /// The column has the values' type or a promotion of it.
     Same,
     /// After one of Iceberg's promotions.
     Promoted,
@@ -129,11 +129,13 @@ impl Binder<'_> {
         }
     }
 
-    /// The column for a member among those of its field. If there is none, it asks for one.
-    /// It asks by adding to `changes`, and returns `None`.
+    /// Chooses the column for a struct's member. `columns` are those of its field, as positions among the children of
+    /// `parent`. If none fits, it returns `None`, and may add a request for a new column to `changes`.
     fn choose(&mut self, parent: &Field, member: &Shape, columns: Vec<usize>) -> Option<(usize, Way)> {
         let column = |position: &usize| &parent.children[*position];
+        // The field's first column in the schema, if it has any.
         let first = columns.first().copied();
+        // The user's latest choice comes first, and then the oldest column.
         let columns = self.layout.in_order(parent, columns);
         let is_chosen = |position: &usize| self.layout.is_chosen(column(position).id);
         // JSON text is converted to a column of the user's type, so its schema must not add another one.
@@ -143,16 +145,16 @@ impl Binder<'_> {
             return None;
         }
 
-        // No earlier value stays in the field's columns, so none needs to share one with the new values.
-        // That holds in a connector's new read of its source, which writes all rows again, and if the columns are
-        // empty.
+        // If no earlier value stays in the field's columns, the new values need not share a column with them, and can
+        // have their exact type. That holds in a connector's new read of its source, which writes all rows again, and
+        // if the columns are empty.
         let is_replaced =
             self.terms.is_in_read || columns.iter().all(|index| self.empty_columns.contains(&column(index).id));
         // The id 0 is the root, so this concerns only top-level fields.
         let is_exact = is_replaced && parent.id == 0 && !self.terms.is_json;
         let converts = self.terms.is_replayed && !self.terms.is_json && !is_exact;
-        // A column that converts values precedes any match of types: the user's choice, or the first column in a
-        // rebuild.
+        // A column that converts values precedes any match of types. It is the user's choice, or the first column while
+        // a rebuild writes the table again from the topic's older records.
         let is_preferred = |index: &&usize| is_chosen(index) || (converts && first == Some(**index));
         let preferred = columns.iter().filter(is_preferred).map(|column| (*column, Way::Converted));
         let ways = if is_exact {
@@ -167,12 +169,14 @@ impl Binder<'_> {
             return found;
         }
 
-        // The field may have had its column before its schema had a shape. Only a value that needs another gets one.
+        // The member is from a JSON Schema with open types, so its field keeps a column whose type was inferred from
+        // the values. The declared type adds no other.
         if member.is_inferred_too && first.is_some() {
             return None;
         }
 
-        // A value that not even a column of its own type can hold, such as an infinite timestamp, becomes text.
+        // If a column has the member's type and still does not fit, it is in `Terms::excluded`: the value is beyond its
+        // type, as an infinite timestamp is. Such a value becomes text.
         let has_type = |own: &Field, kind: Kind| if is_exact { own.kind == kind } else { own.kind.includes(kind) };
         let is_beyond = columns.iter().any(|index| has_types(column(index), member, &has_type));
         let wanted = if is_beyond { as_text(member) } else { member.clone() };
@@ -184,6 +188,8 @@ impl Binder<'_> {
         for shape in alternatives.chain([&wanted]) {
             let Some(field) = field_for(shape) else { continue };
             let field = Field { name: member.name.clone(), ..field };
+            // `Split` and `Retype` both add a further column for the field. `Retype` does so even if a column has a
+            // wider type.
             self.changes.push(match first {
                 Some(first) if is_exact => SchemaChange::Retype(column(&first).id, field),
                 Some(first) => SchemaChange::Split(column(&first).id, field),

@@ -10,6 +10,7 @@ use super::evolve::{SchemaChange, has_same_type};
 use super::{Rows, sources};
 
 /// The positions of each field's columns in a struct, in the order in which they are tried.
+/// A field of the records has several columns, each with another type, if its type has changed.
 pub(super) type Routes = HashMap<String, Vec<usize>>;
 
 /// What follows from a schema and from the user's choices.
@@ -142,12 +143,16 @@ enum Location<'a> {
     Within(i32, &'a [String]),
 }
 
-/// Follows a declaration's path through the schema, up to its column or to the first part that is missing.
+/// Follows a declaration's path through the schema, up to its column or to the first part that is missing. A
+/// declaration is an entry of `vltava.table.columns`: the path of a field in the records, and the type for its column.
 fn locate<'a>(root: &'a Field, declared: &'a DeclaredColumn) -> Location<'a> {
     let mut parent = root;
     let mut path = &declared.path[..];
     while let Some(name) = path.first() {
+        // `wanted` is the field that the declaration needs at this level: a struct in the middle of the path, and the
+        // declared type at its end.
         let wanted = field_at(path, &declared.kind);
+        // These are the existing columns of the field `name`, which may have had that name before a rename.
         let columns: Vec<&Field> =
             sources::columns_of(parent, name).into_iter().map(|index| &parent.children[index]).collect();
         let first = match columns.first() {
@@ -156,8 +161,8 @@ fn locate<'a>(root: &'a Field, declared: &'a DeclaredColumn) -> Location<'a> {
             None => return Location::After(SchemaChange::Add(parent.id, wanted)),
         };
 
-        // In the middle of the path, it needs a column that is or contains a struct. At the end, it needs one of the
-        // declared type.
+        // In the middle of the path, the search continues in the first column that is a struct, or a list or a map of
+        // structs. At the end, the path becomes empty, and `parent` is the column of the declared type.
         let found = if wanted.kind == Kind::Struct {
             columns.iter().find_map(|column| Some((struct_in(column)?, path_within(column, path))))
         } else {

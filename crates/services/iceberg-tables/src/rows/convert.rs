@@ -31,6 +31,7 @@ pub(super) fn is_numeric(kind: Kind) -> bool {
 #[inline]
 pub(super) fn push_typed(column: &mut Column, kind: Kind, shape: &Shape, datum: &Datum<'_>) -> Option<Fit> {
     match datum {
+        // The text is a timestamp in ISO 8601.
         Datum::Text(text) if shape.encoding == Encoding::Iso => push_text(column, kind, text),
         // The column has the declared type, or one of Iceberg's promotions of it.
         _ if kind.includes(shape.kind?) => push_datum(column, kind, shape.encoding, datum).map(|()| Fit::Exact),
@@ -57,7 +58,7 @@ fn push_converted(column: &mut Column, kind: Kind, shape: &Shape, datum: &Datum<
 pub(crate) fn text_of<'a>(shape: &Shape, datum: &'a Datum<'_>) -> Option<Cow<'a, str>> {
     let source = shape.kind?;
     Some(match datum {
-        // Such an encoding is that of a decimal. A temporary string column yields its digits.
+        // With any other encoding, these are a decimal. A temporary string column yields its digits.
         Datum::Bytes(_) | Datum::Items(_) if shape.encoding != Encoding::Plain => {
             let mut decimal = Column::default();
             push_datum(&mut decimal, Kind::String, shape.encoding, datum)?;
@@ -93,11 +94,13 @@ fn temporal(kind: Kind) -> Temporal {
     }
 }
 
-/// Appends the value that a text stands for.
-/// `None` if the column's type cannot hold it.
+/// Parses `text` as a value of the column's Iceberg type `kind`, and appends it. Returns `None`, and appends nothing,
+/// if the text is not such a value, or if the type cannot hold it exactly. The only loss that is accepted is that of a
+/// time's digits below a microsecond.
 pub(super) fn push_text(column: &mut Column, kind: Kind, text: &str) -> Option<Fit> {
     match kind {
         Kind::String => column.push_bytes(text.as_bytes()),
+        // A word is the `i64` in which a column stores a boolean or an integer.
         Kind::Boolean => column.push_word(text.parse::<bool>().ok()?.into()),
         Kind::Uuid => {
             // `from_str_radix` would accept a leading plus sign.
@@ -106,20 +109,22 @@ pub(super) fn push_text(column: &mut Column, kind: Kind, text: &str) -> Option<F
             column.push_bytes(&number.to_be_bytes());
         }
         Kind::Date => {
-            // A timestamp fits a date too, if it is midnight in UTC.
+            // A timestamp fits a date too, if it is midnight in UTC. `push_time` takes days for a date and otherwise
+            // microseconds, and rejects a value outside the years 1 to 9999.
             let instant = temporal(Kind::TimestampTz);
             let midnight_in_utc = || instant.convert(data::time::parse(instant, text)?, Temporal::Date);
             push_time(column, kind, data::time::parse(Temporal::Date, text).or_else(midnight_in_utc)?)?;
         }
         Kind::Time | Kind::Timestamp | Kind::TimestampTz => {
-            // Between the two kinds of timestamp, the zone is UTC.
+            // Text with a zone also fits a timestamp without one, and the reverse. The missing zone is taken as UTC.
             let other = if kind == Kind::Timestamp { Kind::TimestampTz } else { Kind::Timestamp };
             let in_utc = || data::time::parse_nanos(temporal(other), text).filter(|_| kind != Kind::Time);
             let nanos = data::time::parse_nanos(temporal(kind), text).or_else(in_utc)?;
             push_time(column, kind, nanos.div_euclid(1000).try_into().ok()?)?;
             return Some(if nanos % 1000 == 0 { Fit::Exact } else { Fit::Rounded });
         }
-        // JSON's syntax has no leading zeros, which a number would lose.
+        // The whole text must be a number in JSON's syntax. That excludes leading zeros, as in `007`, which a number
+        // would lose. `push_number` fails if the column's type would change the value.
         _ if is_numeric(kind) && scanner(text).number().is_ok_and(|(number, _)| number == text) => {
             push_number(column, kind, text)?;
         }

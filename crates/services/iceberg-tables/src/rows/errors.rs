@@ -1,4 +1,6 @@
 //! Notices that rows keep having errors, and finds the declaration that would end them.
+//!
+//! A *declaration* is an entry of the topic's `vltava.table.columns`, which sets the column type of a field.
 
 use conditions::Condition;
 use conditions::table::tables::{TABLE_COLUMN_ERRORS, TABLE_FULL, TABLE_RECORD_ERRORS};
@@ -26,6 +28,7 @@ pub(crate) enum Problem {
     /// The path of the field with the most columns, the type of its members as a map's values, and the number of lists
     /// around that map.
     Full(Vec<String>, String, usize),
+    /// The whole record, and no single column.
     Record,
 }
 
@@ -79,7 +82,8 @@ pub(crate) struct Report {
     pub(crate) cause: String,
 }
 
-/// Earlier releases read it too. They ignore further fields, but fail at another variant or a longer tuple.
+/// The stored form of a `Report`. Earlier releases read it too: they ignore further fields, but fail at another variant
+/// or a longer tuple.
 #[derive(Serialize, Deserialize)]
 struct StoredReport {
     problem: StoredProblem,
@@ -123,7 +127,8 @@ impl From<StoredReport> for Report {
 }
 
 impl Report {
-    /// The condition that reports this problem, with the topic setting that would end it.
+    /// The condition that reports this problem to the operator. Its `key` names the field, and `setting` is the topic
+    /// setting that its remedy suggests.
     pub(crate) fn condition(&self, topic: &Topic) -> Condition {
         // The suggested setting keeps the existing declarations, except those that contain the path or lie within it.
         let setting = |path: &[String], kind: ColumnType| {
@@ -148,6 +153,8 @@ impl Report {
             Problem::Full(path, ..) if path.is_empty() => {
                 TABLE_FULL.because(&self.cause).key("the top level").with("setting", "vltava.table.format=bytes")
             }
+            // A map takes any number of members without new columns. It is wrapped in the lists that enclose it in the
+            // records.
             Problem::Full(path, value, lists) => {
                 let map = ColumnType::Map(Box::new(ColumnType::Primitive(value.clone())));
                 let setting = setting(path, (0..*lists).fold(map, |element, _| ColumnType::List(Box::new(element))));

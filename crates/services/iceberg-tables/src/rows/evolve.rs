@@ -1,7 +1,9 @@
 //! Changes the schema under the buffered rows.
 //!
-//! A field of the records can have several columns: the first has its name, and a "further" one has a type as its
+//! A field of the records can have several columns, because Iceberg cannot change a column to an arbitrary type, and a
+//! later value may not fit the first. That column has the field's name, and a "further" one has a type as its
 //! suffix. Lines in a column's description, which `sources::link` writes, name its field and that field's former names.
+//! `sources::named` returns the positions of a field's columns, and `sources::source_name` the field of a column.
 
 use iceberg::{Field, Kind, Schema};
 use types::SharedSort;
@@ -51,6 +53,7 @@ struct Draft<'a> {
     rows: &'a Rows,
     root: Field,
     last_id: i32,
+    /// The column paths that are taken. `take` returns the wanted name, or a free one with `_2`, `_3` and so on.
     names: Names,
     free_columns: usize,
     /// The nulls that the new columns add to the buffered rows.
@@ -70,8 +73,7 @@ impl Rows {
         if changes.is_empty() {
             return Ok(false);
         }
-        // A rename frees a name that a new field may have.
-        // So the renames come first. The sort is stable.
+        // A rename frees a name that a new field may have, so the stable sort puts the renames first.
         changes.shared_sort_by_key(|change| !matches!(change, SchemaChange::Rename { .. }));
 
         let root = self.schema.root();
@@ -79,6 +81,7 @@ impl Rows {
             rows: self,
             root: root.clone(),
             last_id: self.last_id,
+            // A new column may not take the name of a partition field.
             names: Names::of(root, &self.partition_fields),
             free_columns: max_columns.saturating_sub(root.columns.len()),
             filled_entries: 0,
@@ -110,9 +113,12 @@ impl Rows {
         let schema = Schema::new(root.children);
         // The buffered rows get nulls in the new columns.
         self.batch = std::mem::take(&mut self.batch).convert(&self.schema, &schema);
+        // `bytes` estimates the memory of the buffered rows, which the nulls can have raised.
         self.bytes = self.bytes.max(self.batch.bytes());
         self.schema = schema;
         self.last_id = last_id;
+        // This updates what is derived from the schema, such as the position of `_kafka`, the column with each record's
+        // Kafka metadata.
         self.follow_schema();
         Ok(true)
     }
@@ -146,6 +152,7 @@ impl Draft<'_> {
         // Iceberg cannot promote a long to a double. That is possible only while the column is in no file, if no user
         // has chosen its type and no buffered value would change.
         let is_new_long = (leaf.kind, kind) == (Kind::Long, Kind::Double) && id > self.rows.last_written_id;
+        // `columns` has the positions of a field's leaves in the batch.
         if is_new_long && !self.rows.layout.is_chosen(id) && self.rows.batch.columns[leaf.columns.start].fits_double() {
             self.doubles.push(leaf.columns.start);
         } else if !kind.includes(leaf.kind) {
@@ -177,8 +184,8 @@ impl Draft<'_> {
         self.insert(parent_id, field, &name)
     }
 
-    /// `field` has the name that the records use, and `wanted` is that for its column.
-    /// It adds nothing if no part of the field can have a column.
+    /// Adds a new field to a struct, unless no part of it can have a column. `field` has the name that the records use,
+    /// and `wanted` is that for its column.
     fn insert(&mut self, parent_id: i32, mut field: Field, wanted: &str) -> Result<(), Full> {
         let Some((_, prefix, depth)) = find(&mut self.root, parent_id) else { return Ok(()) };
         if !self.admit(&mut field, Some(wanted), &prefix, depth) {
@@ -187,7 +194,8 @@ impl Draft<'_> {
 
         let (parent, ..) = find(&mut self.root, parent_id).expect("it was found before");
         let batch = &self.rows.batch;
-        // The new column needs a null for each row, or within a list, for each entry that its siblings have.
+        // The new column needs a null for each row, or within a list, for each entry that its siblings have. Unlike
+        // `depth`, `parent.depth` counts only the enclosing lists and maps.
         let entries = if parent.depth == 0 { batch.rows } else { batch.columns[parent.columns.start].entries() };
         self.filled_entries += entries * field.leaves().len();
         if self.filled_entries > MAX_FILLED_ENTRIES {
@@ -195,7 +203,7 @@ impl Draft<'_> {
         }
 
         field.assign_ids(&mut self.last_id);
-        // `_kafka` stays the last column.
+        // `_kafka`, the struct with the record's Kafka metadata, stays the last column.
         let kafka = parent.children.iter().position(|child| depth == 0 && child.name == KAFKA);
         parent.children.insert(kafka.unwrap_or(parent.children.len()), field);
         Ok(())
@@ -341,8 +349,8 @@ fn has_exact_type(column: &Field, other: &Field) -> bool {
     has_same_type(column, other) && has_same_type(other, column)
 }
 
-/// Any two structs are the same type, because a struct can get further members.
-/// `column` may also have a promotion of the other's type.
+/// Whether `column` has the type of `other`, or a promotion of it. Any two structs are the same type, because a struct
+/// can get further members.
 pub(super) fn has_same_type(column: &Field, other: &Field) -> bool {
     let mut parts = column.children.iter().zip(&other.children);
     column.kind.includes(other.kind)

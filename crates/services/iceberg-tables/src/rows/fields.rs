@@ -1,8 +1,9 @@
 //! Keeps each column linked to its field of the change events when another engine moves names from one column to
 //! another.
 //!
-//! Such an engine has mostly repeated a swap of the source. If the columns were found by their new names, the swap's event
-//! would swap them again. So the table remembers the field of each column by the column's Iceberg id.
+//! Such an engine, another writer of the Iceberg table, has mostly repeated a swap of two column names in the source
+//! database. If the columns were found by their new names, the swap's change event would swap them again. So the table
+//! remembers the field of each column by the column's Iceberg id, in `renames.fields`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +16,7 @@ use crate::progress;
 /// The names of the top-level columns' fields, by the columns' ids.
 pub(super) type Fields = BTreeMap<i32, String>;
 
+/// The field of each column, apart from `_kafka`, which has the record's Kafka metadata.
 fn fields_of<'a>(columns: impl Iterator<Item = &'a Field>) -> Fields {
     columns
         .filter(|column| column.name != KAFKA)
@@ -40,7 +42,7 @@ fn last_written_schema(table: &Table) -> Option<Schema> {
 impl Rows {
     /// Links the columns whose names an engine has moved to the fields that they had before.
     pub(crate) fn keep_fields(&mut self, table: &Table) {
-        // Only a table of change events has this flag.
+        // The flag means that the values are rows of a database, so only a table of change events has it.
         if !self.has_valid_types {
             return;
         }
@@ -51,12 +53,13 @@ impl Rows {
             return;
         }
         if self.renames.fields.is_empty() {
-            // An earlier release has written the table.
+            // An earlier release has written the table without remembering the fields, so its last schema stands in.
             let written = last_written_schema(table).map(|schema| fields_of(schema.root().children.iter()));
             self.renames.fields = written.unwrap_or_else(|| present.clone());
         }
 
-        // A column that an engine has added is in no pair, so it can take a field over.
+        // Only columns with a remembered field are compared. So one that an engine has added keeps the field of its
+        // name, even if another column had it before.
         let known = &self.renames.fields;
         let pairs = present.iter().filter_map(|(id, now)| Some((*id, known.get(id)?, now)));
         let renamed = Vec::from_iter(pairs.filter(|(_, before, now)| before != now));
@@ -66,6 +69,7 @@ impl Rows {
         // A name has passed between columns if the new one was that of a known field, or if another column has taken
         // the old one. Any other rename is left alone.
         let passed = renamed.iter().filter(|(_, before, now)| old_names.contains(*now) || new_names.contains(*before));
+        // `Link` leaves the column's name as it is, and makes it receive the values of its old field.
         let changes = Vec::from_iter(passed.map(|(id, before, _)| SchemaChange::Link(*id, (*before).clone())));
         self.evolve(changes).expect("it adds no column");
     }
@@ -74,6 +78,7 @@ impl Rows {
     pub(super) fn note_fields(&mut self) {
         let has_values =
             |column: &Field| self.batch.columns[column.columns.clone()].iter().any(|values| !values.words().is_empty());
+        // A column with an id above `last_written_id` has been added by the service, and is in no file or commit yet.
         let is_own = |column: &&Field| {
             self.renames.fields.contains_key(&column.id) || column.id > self.last_written_id || has_values(column)
         };

@@ -16,7 +16,7 @@ use super::strays::JsonType;
 use super::{Rows, sources};
 use crate::values::Shape;
 
-/// Each snapshot has all of them.
+/// The number of entries is limited because each snapshot of the table stores all of them.
 const MAX_FORMER_TYPES: usize = 3 * MAX_COLUMNS;
 const TYPE_BITS: u32 = 0b111;
 
@@ -79,6 +79,7 @@ fn step(path: u32, parent: &Field, column: &Field) -> u32 {
     hasher.write(&path.to_le_bytes());
     // This tells a struct's member from the part of a list or a map with the same name.
     hasher.write(&[u8::from(parent.kind == Kind::Struct)]);
+    // `source_name` is the name of the field in the records, which may differ from that of its column.
     hasher.write(sources::source_name(column).as_bytes());
     hasher.finish() as u32 & !TYPE_BITS
 }
@@ -87,7 +88,8 @@ impl Rows {
     /// Whether a value of the type `new`, which does not fit the column with this id, gets a further one.
     #[cold]
     pub(super) fn deserves_column(&self, id: i32, new: &Field, shape: Option<&Shape>) -> bool {
-        // The rows of a database have no stray values. With a JSON Schema, that schema decides below.
+        // `has_valid_types` means that the values are rows of a database, which have no stray values. With a JSON
+        // Schema (`shape`), that schema decides below.
         if self.has_valid_types && shape.is_none() {
             return true;
         }
@@ -95,8 +97,8 @@ impl Rows {
         let path = [vec![root], sources::path_to(root, id)].concat();
         let found = JsonType::of(new.kind);
 
-        // A declaration turns later values into errors, but values of a type that had a column keep it.
-        // A column is chosen if a user has set its type. A record is replayed if a rebuild reads it again.
+        // A column is chosen if a user has declared its type. New values of another type are then errors. But a record
+        // that a rebuild reads again (`is_replayed`) keeps the column that its type had.
         if self.layout.is_chosen(id) {
             return self.is_replayed && self.former_types.had(&path, found);
         }
@@ -105,13 +107,17 @@ impl Rows {
 }
 
 /// Whether a JSON Schema leaves a field's type open, or declares this one. `path` begins with the root.
+/// It continues with the columns down to the field's own. `found` is the type of the value.
 fn allows(mut shape: &Shape, path: &[&Field], found: JsonType) -> bool {
+    // Each pair is a column and its child. `shape` descends with them, to the schema's type for that child.
     for pair in path.windows(2) {
         let inner = match (shape.kind, pair[0].kind) {
             (Some(Kind::Struct), Kind::Struct) => {
                 let name = sources::source_name(pair[1]);
                 shape.children.iter().find(|member| member.name == name)
             }
+            // The last child is a list's element or a map's value. A map and a struct are both objects in JSON, so a
+            // map's value also describes each member of a struct column.
             (Some(Kind::List), Kind::List) | (Some(Kind::Map), Kind::Map | Kind::Struct) => shape.children.last(),
             _ => None,
         };
@@ -120,7 +126,8 @@ fn allows(mut shape: &Shape, path: &[&Field], found: JsonType) -> bool {
         shape = inner;
     }
 
-    // A list of mixed values arrives as text.
+    // No list column can hold mixed values such as `["a", 1]`, so such a list arrives as its JSON text. The schema
+    // allows it only if it leaves the type of the innermost elements open.
     while let (Some(Kind::List), [element], JsonType::String) = (shape.kind, &shape.children[..], found) {
         shape = element;
         if shape.kind.is_some_and(|kind| kind != Kind::List) {

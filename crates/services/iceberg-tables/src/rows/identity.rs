@@ -22,7 +22,7 @@ use super::{Rows, sources};
 use crate::values::Value;
 use crate::values::debezium::{self, ColumnId, ColumnIds};
 
-/// Each snapshot has all remembered ids.
+/// The limit on the remembered ids, because each snapshot of the table stores all of them.
 const MAX_IDS: usize = 4 * MAX_COLUMNS;
 
 /// What a table knows about one lineage of ids.
@@ -122,9 +122,11 @@ impl Rows {
         }
         let names = match debezium::ids_header(record) {
             Some(header) => self.follow_ids(record, header),
+            // `follow_renames` uses another header, which lists the former names of columns instead of ids.
             None if self.renames.lineages.is_empty() => self.follow_renames(record, value),
             None => self.follow_without_ids(record, value),
         };
+        // `is_blank` means that no column has values of change events yet.
         self.is_blank = false;
         names
     }
@@ -197,7 +199,8 @@ impl Rows {
         names
     }
 
-    /// The present names for a header, and the position of the next lineage. `None` if the table remembers no more.
+    /// The present names for a header, and the position of the next lineage. `None` if the table would have to remember
+    /// more than `MAX_IDS`.
     #[cold]
     fn translate(&mut self, record: &ConsumerRecord, header: &ColumnIds) -> Option<(PresentNames, usize)> {
         let lineages = &mut self.renames.lineages;
@@ -245,12 +248,14 @@ impl Rows {
         Some((self.through(names.into_iter().collect(), index + 1), index + 1))
     }
 
-    /// Gives the ids of a lineage's newest version their names.
-    /// It also renames the table's columns, if this is the last lineage. It reports a difference if the rename comes
-    /// too late for earlier rows.
+    /// Gives the ids of a lineage's newest version their names. `index` is the lineage's position, and `header.ids`
+    /// maps the present names to their ids. If this is the last lineage, it also renames the table's columns. If values
+    /// may be in the wrong columns, as after a rename that comes too late, it sets `difference`, which the writer
+    /// reports.
     fn advance(&mut self, record: &ConsumerRecord, index: usize, header: &ColumnIds) {
         let before = self.renames.lineages[index].clone();
         self.renames.lineages[index].version = header.version;
+        // A field can have several columns, because it gets a further one when its type changes.
         let has_columns = |rows: &Rows, name: &str| !sources::named(rows.schema.root(), name).is_empty();
 
         // `moves` has the pairs of an old and a new name for the table's columns.
@@ -261,13 +266,13 @@ impl Rows {
 
             // A column that loses its name without getting another has been dropped.
             if let Some(holder) = before.holder(name).filter(|holder| header.ids.values().all(|id| id != holder)) {
-                // Usually, a column that the table has not seen has never existed. The plain name stays free for other
-                // columns.
+                // The number 1 gives the suffix `_dropped`, and 2 gives `_dropped_2`. Usually, a column that the table
+                // has not seen has never existed, so it leaves the plain suffix free for other columns.
                 let dropped = self.name_for_dropped(name, if has_columns(self, name) { 1 } else { 2 });
                 self.renames.lineages[index].set(&holder, &dropped);
 
-                // If another engine has already repeated the rename, the column with this name is the renamed one, so
-                // it stays.
+                // If a user has already repeated the rename in the table with another engine, such as Spark, the column
+                // with this name is the renamed one, so it stays. A first holder still has its first name.
                 let is_first_holder = before.names.iter().all(|(known, _)| *known != holder);
                 if !(is_first_holder && before.name_of(id).is_some_and(|old| self.was_renamed(old, name))) {
                     moves.push((name.clone(), dropped));
@@ -275,7 +280,8 @@ impl Rows {
             }
         }
 
-        // The table has already taken later events by their names.
+        // The change is late if the table has already taken later events by their names: those of a later lineage, or
+        // newer ones without ids. A blank table has no values of change events that could be misplaced.
         let is_last = index + 1 == self.renames.lineages.len();
         let is_late = !self.is_blank && (!is_last || self.renames.newest_ms > Some(record.timestamp_ms));
         if let Some((name, _)) = moves.first().filter(|_| is_late) {
@@ -292,7 +298,8 @@ impl Rows {
 
         // A rename is clear if no other field has taken the old name, and the new name has no column yet.
         let is_clear = |(old, new): &(String, String)| !header.ids.contains_key(old) && !has_columns(self, new);
-        // The header of former names may have applied only some of a column's renames.
+        // Events from before the first lineage have another header, which lists former names instead of ids. It may
+        // have applied only some of a column's renames. `migrated_name` is the name to which that header has led.
         let is_halfway = |(old, new): &(String, String)| {
             header.ids.contains_key(new) && self.renames.migrated_name(old).is_some_and(|name| name != new.as_str())
         };
@@ -316,7 +323,8 @@ impl Rows {
             ));
         }
 
-        // A new lineage knows nothing of earlier renames, so it may use their former names without listing them.
+        // A new lineage knows nothing of earlier renames, so it may use their former names without listing them. So the
+        // links from those names to their columns are removed. The renames below can add new links.
         if before.version == 0 {
             self.unlink_all();
         }

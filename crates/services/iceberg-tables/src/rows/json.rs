@@ -44,6 +44,7 @@ impl Row<'_> {
     /// `other_type`.
     #[inline]
     fn json(&mut self, field: &Field, scanner: &mut Scanner<'_>, repetition: i16) -> Result<()> {
+        // `field.columns` is the range of the field's leaf columns, and a primitive field has exactly one.
         let column = &mut self.columns[field.columns.start];
         match (scanner.peek(), field.kind) {
             (Some(b'"'), Kind::String) => column.push_bytes(scanner.string()?.as_bytes()),
@@ -74,6 +75,7 @@ impl Row<'_> {
             return self.other_type(field, text, repetition);
         }
         let needed = kind_of_number(text, is_integer);
+        // A promotion is a change to a wider type that Iceberg allows for an existing column.
         let is_promotion = needed.is_some_and(|kind| kind.includes(field.kind));
         if self.layout.is_chosen(field.id) && !is_promotion {
             self.suggest(field, needed.map(|kind| Field::new("", kind)));
@@ -90,7 +92,7 @@ impl Row<'_> {
         let column = &mut self.columns[field.columns.start];
         if let Some(fit) = push_json(column, field.kind, text, converts) {
             column.push_levels(field.definition, repetition);
-            // The row keeps the raw record if a time has lost its nanoseconds.
+            // The row keeps the record's raw value beside the columns if a time has lost its nanoseconds.
             self.keeps_raw |= fit == Fit::Rounded;
             return Ok(());
         }
@@ -102,8 +104,8 @@ impl Row<'_> {
             return Ok(());
         }
 
-        // Only then can the value deserve a further column: its source vouches for it, or its type had a column before
-        // a rebuild.
+        // The value can deserve a further column only if its source has checked its type, or if its type may have had a
+        // column before the table was rebuilt.
         if self.may_be_valid() || self.has_former_types {
             let new = self.infer_field("", text)?;
             self.suggest(field, new);
@@ -114,19 +116,21 @@ impl Row<'_> {
 
     /// Appends a null in place of a value that does not fit. The row's error gets the type of the first such value.
     fn reject_json(&mut self, field: &Field, found: (JsonType, Option<Kind>), repetition: i16) -> Result<()> {
+        // `misfit` is set once the row has an error.
         if self.misfit.is_none() {
             self.found = Some(found);
         }
         self.reject(field, repetition, OTHER_TYPE)
     }
 
-    /// Whether the source has checked the types of the values.
+    /// Whether the source has checked the types of the values: they are rows of a database, or have a schema.
     fn may_be_valid(&self) -> bool {
         self.has_valid_types || self.has_schema
     }
 
-    /// Whether a value of another JSON type is converted: for a user's type, for an old record without a schema in a
-    /// rebuild, and for a mixed list in a string column.
+    /// Whether a value of another JSON type is converted: for a type that a user has chosen, for a record without a
+    /// schema that is older than the schema of a rebuilt table (`is_replayed`), and for a mixed list in a string
+    /// column.
     fn converts_to(&self, field: &Field, text: &str) -> bool {
         self.layout.is_chosen(field.id)
             || (self.is_replayed && !self.has_schema)
@@ -148,7 +152,7 @@ impl Row<'_> {
         }
     }
 
-    /// Asks for a further column, unless the value is a stray one.
+    /// Proposes a further column for a field. After the scan, the proposal is dropped if the value is a stray one.
     fn suggest(&mut self, field: &Field, new: Option<Field>) {
         self.further.extend(new.filter(|_| self.further.len() < MAX_COLUMNS).map(|new| (field.id, new)));
     }
@@ -206,6 +210,7 @@ impl Row<'_> {
             self.levels(field, field.definition, repetition);
         }
         while has_more {
+            // This fails if the row has too many values.
             self.count_item()?;
             // Only a map has two children.
             if let [key, _] = &field.children[..] {
@@ -214,7 +219,7 @@ impl Row<'_> {
                 column.push_levels(key.definition, repetition);
             }
             self.json(&field.children[field.children.len() - 1], scanner, repetition)?;
-            // Each further item repeats this list or map.
+            // Each further item repeats this list or map. `depth` counts the lists and maps that enclose it.
             repetition = field.depth + 1;
             has_more = scanner.more(close)?;
         }
@@ -237,8 +242,9 @@ impl Row<'_> {
         Ok(())
     }
 
-    /// Members mostly come in the order of the columns, so the search starts at `next`.
-    /// Appends one member of an object to its column.
+    /// Appends one member of an object to its column among the children of the struct `parent`. The scanner is at the
+    /// member's value, and `first_seen` is as in `object`. Members mostly come in the order of the columns, so the
+    /// search starts at the child with the index `next`.
     #[inline]
     fn member(
         &mut self,
@@ -253,7 +259,9 @@ impl Row<'_> {
         // renames.
         let name = if parent.id == 0 { present_name(self.present_names, name) } else { name };
         let children = &parent.children;
-        // A struct has routes if some field has several columns, or a column with another name.
+        // A field whose type has changed gets a further column for the new type, and a column can have another name
+        // than its field. Only a struct with such a field has routes, which give the indexes of the columns for each
+        // name.
         let found = match self.layout.routes(parent) {
             None => (*next..children.len()).chain(0..*next).find(|index| children[*index].name == name),
             Some(routes) => {
@@ -261,13 +269,15 @@ impl Row<'_> {
                 chosen.filter(|index| !is_for_later_member(&children[*index], name, scanner))
             }
         };
-        // A member named `_kafka` must not fill the service's own column.
+        // A member named `_kafka` must not fill the column in which the service stores the record's Kafka metadata.
         match found.filter(|index| children[*index].id != self.kafka_id) {
-            // A new field has taken the former name of another.
+            // The column is filled, and `name` is not its field's present name (`source_name`) but a former one. So
+            // this member is a new field that has taken that name.
             Some(index) if self.seen[first_seen + index] && source_name(&children[index]) != name => {
                 self.unknown(parent, name, scanner)
             }
             Some(index) if self.seen[first_seen + index] => {
+                // The first value stays, and this becomes the row's error unless it has one.
                 self.note(&children[index], None, "the object has this name twice");
                 scanner.skip().map(drop)
             }

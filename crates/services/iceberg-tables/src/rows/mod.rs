@@ -159,7 +159,7 @@ pub(crate) struct Rows {
     pub(crate) bytes: usize,
     /// The position of `_kafka` among the root's children.
     kafka: usize,
-    /// They are valid for the current schema.
+    /// The cached bindings, which are valid for the current schema. `Terms` is what else a binding depends on.
     bindings: VecDeque<(Arc<Shape>, Terms, Arc<Binding>)>,
     seen: Vec<bool>,
     declared: Vec<DeclaredColumn>,
@@ -174,7 +174,7 @@ pub(crate) struct Rows {
     pub(crate) errors: Errors,
     /// The next record is older than the schema with which the table is being rebuilt.
     pub(crate) is_replayed: bool,
-    /// The next record belongs to a new read of the source.
+    /// The next record belongs to a new read of the source, in which a connector reads its whole table again.
     pub(crate) is_in_read: bool,
     /// The top-level columns in which no live row has had a value since a read.
     pub(crate) empty_columns: BTreeSet<i32>,
@@ -186,13 +186,14 @@ pub(crate) struct Rows {
     last_binding: Option<Arc<Binding>>,
     /// The values are rows of a database, so one of another type is no stray value, even without a schema.
     pub(crate) has_valid_types: bool,
+    /// The types that the columns had before a rebuild.
     pub(crate) former_types: FormerTypes,
     pub(crate) renames: Renames,
     /// An earlier release has written events with column ids to the columns with their fields' names.
     pub(crate) has_ignored_ids: bool,
     /// The last header with renames that has been applied.
     applied_header: Option<Bytes>,
-    /// That of the last change event.
+    /// The present names of the fields of the last change event.
     translation: Option<Translation>,
     /// When the database has committed the next event, if that is needed.
     source_ms: Option<i64>,
@@ -255,6 +256,7 @@ impl Row<'_> {
         }
     }
 
+    /// Appends a null, which has the definition level just below the field's own.
     #[inline]
     fn null(&mut self, field: &Field, repetition: i16) {
         self.levels(field, field.definition - 1, repetition);
@@ -357,8 +359,10 @@ impl Rows {
     /// Takes the rows to write them to a file.
     pub(crate) fn take(&mut self) -> Batch {
         if self.has_valid_types {
+            // This remembers which columns the service has added or has written values to.
             self.note_fields();
         }
+        // The columns that have got a value are removed from `empty_columns`.
         self.note_filled_columns();
         self.last_written_id = self.last_id;
         self.bytes = 0;
@@ -371,7 +375,8 @@ impl Rows {
         self.schema.root().children.iter().enumerate().filter(|(index, _)| *index != self.kafka).map(|(_, field)| field)
     }
 
-    /// Appends a record's row. Returns false if the row has an error.
+    /// Appends a record's row. Returns false if the row has an error. Fails with `Full` if new columns would make the
+    /// buffered rows too large, so that these must be flushed first.
     pub(crate) fn append(&mut self, record: &ConsumerRecord, value: &Value<'_>) -> Result<bool, Full> {
         self.append_with(record, value, None)
     }
@@ -387,6 +392,7 @@ impl Rows {
         // A change event can show that its source has renamed columns. An older event's names are translated.
         let present_names = if is_change { self.follow_columns(record, value) } else { Vec::new() };
 
+        // The format `bytes`, and a value that is neither framed nor a JSON object, get no data columns.
         let mut keeps_raw = matches!(value, Value::Bytes | Value::Unrecognized);
         let error = match self.append_value(value, present_names)? {
             Outcome::Columns(misfit, is_partial) => {
@@ -417,7 +423,8 @@ impl Rows {
     }
 
     /// Writes a value to the data columns. If it needs changes of the schema, it discards the row, applies them and
-    /// writes it again, for up to `MAX_SCHEMA_ROUNDS` rounds.
+    /// writes it again, for up to `MAX_SCHEMA_ROUNDS` rounds. `present_names` has the old and the new name of each
+    /// field that its source has renamed since the record was written. It fails with `Full` as `append` does.
     fn append_value(&mut self, value: &Value<'_>, present_names: PresentNames) -> Result<Outcome, Full> {
         self.last_binding = None;
         let shape = match value {
@@ -428,11 +435,14 @@ impl Rows {
                 return Ok(Outcome::NoColumns(error));
             }
             Value::Invalid(cause) => return Ok(Outcome::NoColumns(Some(cause.clone()))),
+            // JSON has a shape only if it has a JSON Schema. `Typed` is a decoded value, which always has one.
             Value::Json(_, shape) => shape.as_ref(),
             Value::Typed(_, shape) => Some(shape),
         };
 
         let is_json = matches!(value, Value::Json(..));
+        // `Terms` is what a binding depends on besides the shape and the table's schema. `is_json` says that the shape
+        // only declares columns, because the row is written from the JSON text.
         let mut terms = Terms {
             is_replayed: self.is_replayed,
             is_in_read: self.is_in_read,
@@ -476,6 +486,8 @@ impl Rows {
             }
 
             let Row { entries, misfit, found, keeps_raw, mut changes, further, excluded, .. } = row;
+            // A value that did not fit its column gets a further column (`Split`), unless it counts as a stray value.
+            // That is one of an unusual type for its field, such as `"n/a"` among numbers.
             for (id, new) in further {
                 if self.deserves_column(id, &new, shape.map(|shape| &**shape)) {
                     changes.push(SchemaChange::Split(id, new));
@@ -484,13 +496,15 @@ impl Rows {
 
             if (changes.is_empty() && excluded.is_empty()) || rounds_left == 0 {
                 self.bytes += ENTRY_BYTES * (entries + self.batch.columns.len());
+                // The binding tells later which columns this row's schema fills. It does not tell that for JSON text.
                 self.last_binding = binding.filter(|_| !is_json);
                 let misfit = misfit.map(|misfit| self.describe_misfit(misfit, found, is_json));
                 return Ok(Outcome::Columns(misfit, keeps_raw));
             }
 
             self.batch.discard_incomplete_row();
-            // If nothing has changed, the next round is the last: it writes the row with its error.
+            // `evolve` applies the changes that the table allows, and returns whether there was one. If nothing has
+            // changed, the next round is the last: it writes the row with its error.
             rounds_left = if self.evolve(changes)? || !excluded.is_empty() { rounds_left - 1 } else { 0 };
             // The next binding avoids the leaves that could not hold a value.
             terms.excluded.extend(excluded);
@@ -534,6 +548,8 @@ impl Rows {
         text.extend(found.map(|(found, _)| format!("; it is {}", found.description())));
 
         let is_full = root.columns.len() >= MAX_COLUMNS;
+        // `Column` has the path of a JSON field that a string column could hold. For a nested member without a column,
+        // that is its top-level field.
         let problem = match (cause, member) {
             (NO_COLUMN, _) if is_full => Problem::full(root),
             (NO_COLUMN, Some(name)) if is_json && path.is_empty() => Problem::Column(vec![name.to_owned()]),

@@ -27,7 +27,8 @@ const RESERVED: [&str; 10] = [
 pub(super) struct Names(BTreeSet<String>);
 
 impl Names {
-    /// A partition field's name must differ from all columns too.
+    /// Collects the paths of the existing columns, the reserved names, and `_kafka`, the column with a record's Kafka
+    /// metadata. A partition field's name must differ from all columns too.
     pub(super) fn of(root: &Field, partition_fields: &[String]) -> Names {
         let reserved = RESERVED.into_iter().chain([KAFKA]).chain(partition_fields.iter().map(String::as_str));
         let mut names = Names(reserved.map(str::to_lowercase).collect());
@@ -42,8 +43,8 @@ impl Names {
         }
     }
 
-    /// Takes the wanted name, or the first free one with `_2`, `_3` and so on.
-    /// `prefix` is the lowercase path of the parent with its dot, and is empty at the top level.
+    /// Reserves and returns the wanted name, or the first free one with `_2`, `_3` and so on. `prefix` is the lowercase
+    /// path of the parent with its dot, and is empty at the top level.
     pub(super) fn take(&mut self, prefix: &str, wanted: &str) -> String {
         let mut stem = wanted.replace(char::is_control, "_");
         if stem.is_empty() {
@@ -54,7 +55,8 @@ impl Names {
 
         let mut name = stem.clone();
         for number in 2.. {
-            // A column `a.b` also takes `a`, whose member `b` would have the same path.
+            // The name `a` is not free if a column is called `a.b`, because a member `b` of `a` would have the same
+            // path.
             let within = prefix_within(prefix, &name);
             let has_members = self.0.range(within.clone()..).next().is_some_and(|name| name.starts_with(&within));
             if !has_members && self.0.insert(path(prefix, &name)) {
@@ -81,6 +83,7 @@ pub(super) fn prefix_within(prefix: &str, name: &str) -> String {
 }
 
 /// The name of a further column of a field: `price_double`, `price_decimal_12_4` or `tags_list_string`.
+/// A field gets a further column if none of its columns can hold a new type.
 pub(super) fn with_type(name: &str, column: &Field) -> String {
     match (column.kind, column.children.last()) {
         (Kind::Decimal { precision, scale }, _) => format!("{name}_decimal_{precision}_{scale}"),

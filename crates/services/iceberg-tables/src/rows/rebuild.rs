@@ -12,7 +12,10 @@ impl Rows {
     pub(crate) fn starting_over(table: &Table) -> Result<Rows> {
         let schema = with_kafka(table)?;
         let source_ids = table.metadata.source_ids();
+        // These are the positions of the leaf columns within `_kafka`, which are kept too.
         let kafka = &schema.root().child(KAFKA).expect("the schema was checked").columns;
+        // The ids up to `last_adopted_id` are those of a table that a user has created in advance. `source_ids` are the
+        // columns of the partitioning and the sort order.
         let is_kept = |leaf: &Field| {
             kafka.contains(&leaf.columns.start) || leaf.id <= last_adopted_id(table) || source_ids.contains(&leaf.id)
         };
@@ -42,6 +45,7 @@ impl Rows {
 fn with_kafka(table: &Table) -> Result<Schema> {
     let schema = table.metadata.schema()?;
     let mut columns = all_optional(schema.root());
+    // `check_schema` fails if another engine has changed the schema so that records cannot be written to it.
     if check_schema(&schema).is_ok() {
         return Ok(Schema::new(columns));
     }
@@ -61,15 +65,19 @@ fn with_kafka(table: &Table) -> Result<Schema> {
 }
 
 /// Collects the changes that give the new schema what the old one knew: doubles in place of longs, and the fields'
-/// present and former names.
+/// present and former names. The new schema comes from the newest records, whose numbers may all be whole by chance.
+/// `old` and `new` are the same field in the two schemas.
 fn compare(old: &Field, new: &Field, changes: &mut Vec<SchemaChange>) {
     match (old.kind, new.kind) {
         (Kind::Double, Kind::Long) => changes.push(SchemaChange::Widen(new.id, Kind::Double)),
         (Kind::List, Kind::List) => compare(&old.children[0], &new.children[0], changes),
         (Kind::Struct, Kind::Struct) => {
             for column in &old.children {
+                // This is the name of the records' field that the column belongs to. `sources::named` returns the
+                // positions of the columns that belong to a field.
                 let name = sources::source_name(column);
-                // A declaration, or the last record's schema, can have a former name that no other field has taken.
+                // The new column may have one of the field's former names, if the topic's declared columns or the last
+                // record's schema use it. Such a name counts only if no other field has taken it.
                 let former =
                     Vec::from_iter(sources::former_names(column).filter(|name| sources::named(old, name).is_empty()));
                 let located = |name: String| Some((*sources::named(new, &name).first()?, name));
@@ -77,7 +85,7 @@ fn compare(old: &Field, new: &Field, changes: &mut Vec<SchemaChange>) {
                     continue;
                 };
 
-                // A rename whose new name already has the column only records the former name.
+                // If the column already has the new name, a rename only records `from` as a former name.
                 let rename = |from| SchemaChange::Rename { parent: new.id, from, to: name.to_string() };
                 changes.extend([found].into_iter().chain(sources::former_names(column)).map(rename));
                 compare(column, &new.children[position], changes);

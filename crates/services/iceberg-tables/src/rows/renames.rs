@@ -15,7 +15,7 @@ use super::{Rows, sources};
 use crate::values::Value;
 use crate::values::debezium::{self, FormerNames};
 
-/// Each snapshot has all remembered renames.
+/// The limit on remembered renames, because every snapshot stores all of them.
 const MAX_RENAMES: usize = MAX_COLUMNS;
 pub(super) const TOO_MANY: &str = "its source has had too many renames of columns, so it follows no further ones";
 
@@ -28,11 +28,12 @@ pub(crate) struct Renames {
     /// The oldest is first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     migrations: Vec<Migration>,
-    /// The oldest is first. They follow the migrations.
+    /// The series of column ids that the table has followed, the oldest first. They are later than the migrations.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) lineages: Vec<Lineage>,
     /// The newest timestamp of a change event that has had columns, but no ids.
     pub(super) newest_ms: Option<i64>,
+    /// The name of each top-level column's field, by the column's Iceberg id.
     #[serde(default, skip_serializing_if = "Fields::is_empty")]
     pub(super) fields: Fields,
 }
@@ -106,7 +107,7 @@ impl Renames {
         Some(rename.new_name())
     }
 
-    /// Those of a table that has lost its rows.
+    /// The renames for a table that has lost its rows. What describes those rows is reset.
     pub(crate) fn without_rows(self) -> Renames {
         Renames { newest_ms: None, fields: Fields::new(), ..self }
     }
@@ -198,6 +199,7 @@ pub(super) fn present_name<'a>(names: &'a [(String, String)], name: &'a str) -> 
 impl Rows {
     /// Applies the renames that a change event is the first to show. Returns the names that have changed since the event.
     pub(super) fn follow_renames(&mut self, record: &ConsumerRecord, value: &Value<'_>) -> PresentNames {
+        // `applied_header` is the last header that was applied, so a repetition of it is not parsed again.
         let header = debezium::renames_header(record).filter(|header| self.applied_header.as_ref() != Some(header));
         if let Some(header) = header
             && self.migrate(record, value, header)
@@ -211,8 +213,8 @@ impl Rows {
         self.renames.present_names(record)
     }
 
-    /// Returns false if a later record with the same header must decide.
-    /// Otherwise it has applied the header's new renames, if there are any, and remembers them as one migration.
+    /// Applies the renames in `header` that the table has not seen, and remembers them as one migration. `value` is the
+    /// record's row. Returns false if the header must be tried again with a later record.
     #[cold]
     fn migrate(&mut self, record: &ConsumerRecord, value: &Value<'_>, header: &[u8]) -> bool {
         let mut renames = self.renames.unseen(record, debezium::parse_header(header).unwrap_or_default());
@@ -220,7 +222,8 @@ impl Rows {
             return true;
         }
         if self.renames.all().count() + renames.len() > MAX_RENAMES {
-            // A difference is reported as the condition `table-differs`.
+            // `difference` says why the table may differ from its source. It is reported as the condition
+            // `table-differs`.
             self.difference = Some(TOO_MANY.to_owned());
             return true;
         }
@@ -228,23 +231,28 @@ impl Rows {
             rename.dropped = self.name_for_dropped(rename.new_name(), 1);
         }
 
+        // A field has several columns if its type has changed.
         let has_columns = |name: &str| !sources::named(self.schema.root(), name).is_empty();
         // A rename displaces a dropped field if the new name has columns that no other rename moves away.
         let displaces = |rename: &Rename| {
             has_columns(rename.new_name()) && renames.iter().all(|other| other.old_name() != rename.new_name())
         };
         let moved = || renames.iter().filter(|rename| has_columns(rename.old_name()));
-        // The columns may have values from after the rename, of events that a restarted task has written.
+        // A table that follows column ids identifies its columns by those, and this function renames none of them.
+        // Without ids, a rename is late if the table has newer events: the columns may then have values from after the
+        // rename, which a restarted task has written without the header.
         let has_ids = !self.renames.lineages.is_empty();
         let is_late = has_ids || self.renames.newest_ms > Some(record.timestamp_ms);
         // An unclear rename is reported instead of applied. With column ids, any rename is unclear unless the table has
-        // no values yet.
+        // no values yet (`is_blank`). `is_replayed` means that the record is older than the schema with which the table
+        // is being rebuilt.
         let unclear = if has_ids {
             renames.first().filter(|_| !self.is_blank)
         } else if is_late {
             moved().find(|rename| self.is_replayed || has_columns(rename.new_name()))
         } else {
-            // A connector that is behind its database can name a rename before the events have it.
+            // A connector that is behind its database can name a rename before the events have it. If the row still has
+            // the old name, it is too early to displace the field with the new one.
             let stays =
                 |name: &str| debezium::has_field(value, name) && renames.iter().all(|rename| rename.new_name() != name);
             moved().find(|rename| displaces(rename) && stays(rename.old_name()))
@@ -258,6 +266,7 @@ impl Rows {
                 rename.new_name(),
                 record.partition.topic
             ));
+            // A late rename leaves the columns as they are, but is remembered below, so that it is reported only once.
             if !is_late {
                 return false;
             }
@@ -266,6 +275,8 @@ impl Rows {
             let dropped = moved()
                 .filter(|rename| displaces(rename))
                 .map(|rename| (rename.new_name().to_owned(), rename.dropped.clone()));
+            // One change renames all columns at once, so that names can be swapped. `evolve` fails only at the limit on
+            // columns.
             let change = SchemaChange::RenameAll(renamed.chain(dropped).collect());
             self.evolve(vec![change]).expect("a rename adds no column");
         }
@@ -284,6 +295,7 @@ impl Rows {
 
     /// A free name for the columns of a dropped field: `NAME_dropped` for 1, and otherwise with the number or a higher one.
     pub(super) fn name_for_dropped(&self, name: &str, first_number: usize) -> String {
+        // `has_id_named` is true if a series of column ids has given this name to a column.
         let is_free = |name: &String| {
             sources::named(self.schema.root(), name).is_empty()
                 && self.renames.all().all(|rename| rename.dropped != *name)

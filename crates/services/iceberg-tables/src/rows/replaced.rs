@@ -14,12 +14,14 @@ use super::{Rows, sources};
 impl Rows {
     /// The ids of the top-level columns to which the last row was written. With a schema, a null has its column too.
     pub(crate) fn columns_of_last_row(&self) -> impl Iterator<Item = i32> {
+        // The binding says which field of the row's schema fills each column. It is `None` for a row without a schema.
         let is_bound = |index: usize| {
             self.last_binding.as_ref().and_then(|binding| binding.sources.get(index)?.as_ref()).is_some()
         };
         let has_value = |field: &Field| {
             self.batch.columns[field.columns.clone()].iter().any(|column| !column.last_span().values.is_empty())
         };
+        // `self.kafka` is the index of the column `_kafka`, which is left out.
         let columns = self.schema.root().children.iter().enumerate();
         columns
             .filter(move |(index, field)| *index != self.kafka && (is_bound(*index) || has_value(field)))
@@ -35,9 +37,9 @@ impl Rows {
     pub(crate) fn promote(&mut self, unused: &BTreeSet<i32>) {
         let mut changes = Vec::new();
         for columns in self.split_fields() {
-            // Text can be the column of the values that are beyond their type.
+            // A string column may hold only the values that do not fit the field's type, so it takes the name only if
+            // no other column is used.
             let used = columns.iter().filter(|column| !unused.contains(&column.id));
-            // So a string column takes the name only if no other is used.
             let new = used.min_by_key(|column| (column.kind == Kind::String, column.id));
             let may_replace = unused.contains(&columns[0].id) && !self.layout.is_chosen(columns[0].id);
             changes.extend(new.filter(|_| may_replace).map(|column| SchemaChange::Promote(column.id)));
@@ -45,9 +47,12 @@ impl Rows {
         self.evolve(changes).expect("it adds no column");
     }
 
-    /// Removes the empty columns that another has replaced. There must be no buffered rows.
+    /// Removes the columns that another has replaced, and in which no live row has a value. There must be no buffered
+    /// rows.
     pub(crate) fn remove_replaced(&mut self) {
         assert_eq!(self.batch.rows, 0);
+        // An empty first column is replaced by a further one with values. It then is a further column itself, and can
+        // be removed below.
         self.promote(&self.empty_columns.clone());
 
         // A column stays if the table is partitioned or sorted by it, if a user has chosen its type, or if it has
@@ -59,6 +64,8 @@ impl Rows {
         let further = self.split_fields().into_iter().flat_map(|columns| columns.into_iter().skip(1));
         let changes =
             further.filter(|column| !is_needed(column)).map(|column| SchemaChange::Remove(column.id)).collect();
+        // `evolve` returns whether the schema has changed, which makes a commit due. It fails only for too many
+        // columns.
         self.has_removed_columns |= self.evolve(changes).expect("it adds no column");
     }
 

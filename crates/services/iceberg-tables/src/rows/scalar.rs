@@ -11,8 +11,11 @@ const DAY_MICROS: i64 = 86_400_000_000;
 /// The limit on the bytes and on the scale of a decimal that becomes text. Its conversion takes quadratic time.
 const MAX_TEXT_DECIMAL: usize = 16_384;
 
-/// Each function appends the value without its levels. It returns `None`, and appends nothing, if the value does not fit.
-/// `kind` is the column's type, and `encoding` says how the record's format has written the value.
+/// Appends a decoded value. Like each function here, it appends only the value, and the caller appends Parquet's
+/// definition and repetition levels. It returns `None`, and appends nothing, if the value does not fit. `kind` is the
+/// column's type, and `encoding` says how the record's format has written the value.
+///
+/// `Datum::Number` is the text of a JSON number. `Encoding::Unscaled` marks a decimal, and has its scale.
 pub(super) fn push_datum(column: &mut Column, kind: Kind, encoding: Encoding, datum: &Datum<'_>) -> Option<()> {
     match (datum, encoding, kind) {
         (Datum::Bytes(unscaled), Encoding::Unscaled(scale), _) => push_unscaled(column, kind, unscaled, scale)?,
@@ -25,6 +28,7 @@ pub(super) fn push_datum(column: &mut Column, kind: Kind, encoding: Encoding, da
             };
             push_unscaled(column, kind, unscaled, scale)?;
         }
+        // A decimal that arrives as a JSON number keeps its text in a string column.
         (Datum::Number(text), Encoding::Unscaled(_), Kind::String) => column.push_bytes(text.as_bytes()),
         (Datum::Integer(_) | Datum::Number(_), _, Kind::Date | Kind::Time | Kind::Timestamp | Kind::TimestampTz) => {
             let count: i64 = match datum {
@@ -32,7 +36,7 @@ pub(super) fn push_datum(column: &mut Column, kind: Kind, encoding: Encoding, da
                 Datum::Number(text) => text.parse().ok()?,
                 _ => return None,
             };
-            // A column stores times in microseconds.
+            // A column stores dates in days and times in microseconds. A `Plain` value already has that unit.
             let factor = match encoding {
                 Encoding::Plain => 1,
                 Encoding::Millis => 1000,
@@ -43,6 +47,7 @@ pub(super) fn push_datum(column: &mut Column, kind: Kind, encoding: Encoding, da
         // An integer is a decimal with the scale 0.
         (Datum::Integer(number), ..) => push_scaled(column, kind, *number, 0)?,
         (Datum::Number(text), ..) => push_number(column, kind, text)?,
+        // A word is an `i64`, in which a column buffers booleans, integers and times.
         (Datum::Boolean(flag), _, Kind::Boolean) => column.push_word((*flag).into()),
         (Datum::Float(number), _, Kind::Float | Kind::Double) => column.push_float(*number),
         (Datum::Text(text), _, Kind::String) => column.push_bytes(text.as_bytes()),

@@ -71,7 +71,7 @@ pub(super) fn columns_of(parent: &Field, name: &str) -> Vec<usize> {
     }
 }
 
-/// The same for a Protobuf field's number.
+/// The same for a Protobuf field's number. `number` is the whole line of the description that records it.
 pub(super) fn numbered(parent: &Field, number: &str) -> Vec<usize> {
     positions(parent, |column| lines(column).any(|line| line == number))
 }
@@ -84,8 +84,9 @@ pub(crate) fn first_of_field(parent: &Field, column: &Field) -> i32 {
     named(parent, &source_name(column)).into_iter().map(|index| parent.children[index].id).min().unwrap_or(column.id)
 }
 
-/// The fields from below `root` down to the one with this id.
+/// The fields from below `root` down to the one with this id. It is empty if no field below `root` has the id.
 pub(super) fn path_to(root: &Field, id: i32) -> Vec<&Field> {
+    // `find` searches a field's descendants.
     let child =
         |parent: &&'_ Field| parent.children.iter().position(|child| child.id == id || child.find(id).is_some());
     let mut path = Vec::new();

@@ -16,7 +16,7 @@ use crate::values::scanner;
 const MAX_VALUES: usize = 19;
 const MAX_FIELDS: usize = 10 * MAX_COLUMNS;
 
-/// The numbers are stored.
+/// The type of a JSON value. The discriminants are stored, so they must not change.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum JsonType {
     Boolean = 0,
@@ -27,7 +27,7 @@ pub(super) enum JsonType {
 }
 
 impl JsonType {
-    /// That of the values in a column.
+    /// The type of the values in a column of this kind.
     pub(super) fn of(kind: Kind) -> JsonType {
         match kind {
             Kind::Boolean => JsonType::Boolean,
@@ -38,7 +38,7 @@ impl JsonType {
         }
     }
 
-    /// That of the next value. `None` for a null.
+    /// The type of the next value. `None` for a null.
     pub(super) fn of_next(scanner: &mut Scanner<'_>) -> Option<JsonType> {
         match scanner.peek() {
             Some(b'n') => None,
@@ -66,7 +66,7 @@ impl JsonType {
 pub(crate) struct Strays(HashMap<u64, Vec<JsonType>>);
 
 impl Strays {
-    /// Counts the values of a record that is older than those before.
+    /// Counts the values of a record. Call it for the newest record first.
     pub(crate) fn count(&mut self, text: &str) {
         let mut note = |path, found| {
             if self.0.len() < MAX_FIELDS || self.0.contains_key(&path) {
@@ -99,7 +99,7 @@ impl Strays {
         rest + &text[position..]
     }
 
-    /// In a tie, the oldest value decides, as it does in a new table.
+    /// The most frequent type at a path. In a tie, the oldest value decides, as it does in a new table.
     fn usual_type(&self, path: u64) -> Option<JsonType> {
         let types = self.0.get(&path)?;
         // `max_by_key` returns the last of equal candidates, and the oldest value is last.
@@ -121,8 +121,9 @@ fn walk(
         JsonType::Object => Some(b'}'),
         _ => None,
     };
+    // `open` consumes the opening bracket and returns whether an item follows, so this looks ahead on a clone.
     let is_empty = close.is_some_and(|close| scanner.clone().open(close).is_ok_and(|has_more| !has_more));
-    // The record itself has no column.
+    // The record itself has no column, and an empty list or object shows no type.
     if path != 0 && !is_empty && !accept(path, found) {
         let start = scanner.position();
         scanner.skip()?;
@@ -131,6 +132,8 @@ fn walk(
     }
 
     let Some(close) = close else { return scanner.skip().map(drop) };
+    // `open` fails beyond the scanner's limit on nesting, which bounds the recursion. `more` consumes the comma or the
+    // closing bracket after an item.
     let mut has_more = scanner.open(close)?;
     while has_more {
         let name = if found == JsonType::Object { Some(scanner.name()?) } else { None };

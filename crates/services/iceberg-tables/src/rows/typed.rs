@@ -2,6 +2,9 @@
 //!
 //! A `Shape` is the declared type, a `Datum` is a decoded value, and a `Binding` maps the shape's members to columns.
 //! `repetition` is Parquet's repetition level of the next entry, which is 0 at the start of a row.
+//!
+//! `note` records the cause of the row's error, unless it has one, and may name a member that has no column. A row with
+//! an error, or with `keeps_raw`, also stores the record's raw value.
 
 use data::Result;
 use iceberg::{Field, Kind};
@@ -36,6 +39,8 @@ impl Row<'_> {
     }
 
     /// Appends one value to its column. A value that does not fit becomes a null, and gives the row an error.
+    /// `field` is the value's place in the table's schema. Each leaf field has one column, with a definition and a
+    /// repetition level for each entry, as in Parquet.
     fn typed(
         &mut self,
         field: &Field,
@@ -61,16 +66,21 @@ impl Row<'_> {
                 self.levels(field, field.definition, repetition);
             }
             (Datum::Items(items), Kind::List | Kind::Map) => {
-                // A map's items are its keys and values in turn. Each entry after the first repeats this list or map.
+                // A map's items are its keys and values in turn. Each entry after the first has the repetition level of
+                // this list or map, which is one more than `depth`, the number of those that enclose it.
                 let width = field.children.len();
                 for (index, item) in items.iter().enumerate() {
+                    // This fails if the row has too many items in all its lists and maps.
                     self.count_item()?;
                     let part = index % width;
                     let repetition = if index < width { repetition } else { field.depth + 1 };
+                    // `sources` has the binding of each child: the element, or the key and the value.
                     let (_, inner) = binding.sources[part].as_ref().expect("all parts of a list or a map are bound");
                     self.typed(&field.children[part], &shape.children[part], inner, item, repetition)?;
                 }
             }
+            // A scalar goes to its field's only column. `push_typed` appends nothing and returns `None` if the value
+            // does not fit the column's type.
             (_, kind) => {
                 let column = &mut self.columns[field.columns.start];
                 match push_typed(column, kind, shape, datum) {
@@ -85,7 +95,9 @@ impl Row<'_> {
         Ok(())
     }
 
-    /// The next attempt looks for another column, unless the value does not have its own schema's type.
+    /// Appends a null for a value that its column cannot hold, and gives the row an error. The column is added to
+    /// `excluded`, so that the next attempt at this record looks for another one, unless the value does not have its
+    /// own schema's type.
     #[cold]
     fn exclude(&mut self, field: &Field, shape: &Shape, repetition: i16) -> Result<()> {
         // A column of the declared type rejects a valid value only if that is a time or a decimal beyond the column's

@@ -119,3 +119,11 @@ async fn existing_table_takes_no_secrets_of_a_service_unless_its_topic_enables_i
     let error = append(&mut writer, &config(1)).await.unwrap_err().to_string();
     assert!(error.contains("`vltava tables drop events --discard-rows`"), "{error}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn resumed_table_remembers_that_its_rows_may_have_values_from_placeholders() {
+    let world = World::new(1, &[], None);
+    let mut before = progress::Progress::initial(&world.topic, START_MS);
+    before.newest_placeholder_ms = Some(START_MS);
+    assert_eq!(before.resumed(&world.topic, START_MS).newest_placeholder_ms, Some(START_MS));
+}

@@ -1,4 +1,7 @@
 //! Debezium's change events, in any format.
+//!
+//! An *envelope* is an event's value: the operation `op`, the new row `after`, and its origin `source`. A *shape* is a
+//! value's schema, with a child for each field. An *upsert table* keeps only the latest row of each key.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +33,7 @@ pub(crate) enum Event<'a> {
     Truncate,
 }
 
-/// Takes the change out of an envelope.
+/// Takes the change out of an envelope. Any other value is returned unchanged, as `Event::Plain`.
 pub(crate) fn unwrap(value: Value<'_>) -> Event<'_> {
     match value {
         // `members` returns the JSON text of `op` and `after`, if the value is a change event.
@@ -42,6 +45,8 @@ pub(crate) fn unwrap(value: Value<'_>) -> Event<'_> {
             }
             None => Event::Plain(Value::Json(text, shape)),
         },
+        // A record that was decoded with its schema has its fields in the shape's order. `source` only marks an
+        // envelope.
         Value::Typed(Datum::Items(mut fields), shape) => {
             let positions = ["op", "after", "source"].map(|name| shape.position(name));
             if let [Some(operation), Some(after), Some(_)] = positions
@@ -101,7 +106,7 @@ pub(crate) type ColumnId = (String, i64);
 /// The content of [`IDS_HEADER`].
 #[derive(Deserialize)]
 pub(crate) struct ColumnIds {
-    /// Ids and versions can be compared only within a lineage.
+    /// Ids and versions can be compared only within a lineage, which ends when the connector's offsets are reset.
     pub(crate) lineage: i64,
     /// It rises with each rename and drop. 0 is older than all others.
     pub(crate) version: i64,
@@ -111,6 +116,7 @@ pub(crate) struct ColumnIds {
 
 /// Both headers are JSON text, which a header converter may have quoted and put into an envelope.
 pub(crate) fn parse_header<T: DeserializeOwned>(header: &[u8]) -> Option<T> {
+    // `key_payload` removes Connect's envelope with the schema, if there is one.
     let payload = key_payload(header);
     let unquoted = serde_json::from_slice::<String>(payload).ok();
     serde_json::from_slice(unquoted.as_ref().map_or(payload, String::as_bytes)).ok()
@@ -167,7 +173,8 @@ pub(crate) fn is_number(key: &[u8], event: &Value<'_>) -> bool {
     }
     let Ok(number) = key.try_into().map(i64::from_be_bytes) else { return false };
     match event {
-        // A number below 2^24 starts with five zero bytes. That would be the schema id 0, which does not exist.
+        // A number from 0 to below 2^24 starts with five zero bytes. That would be the schema id 0, which does not
+        // exist. A negative one lacks the zero byte that precedes a schema id.
         _ if number < 1 << 24 => true,
         Value::Json(text, _) => text.contains(&number.to_string()),
         Value::Typed(datum, _) => contains(datum, number),
@@ -190,7 +197,7 @@ impl Placeholder {
         bytes == self.variants[0].as_bytes()
     }
 
-    /// Whether a field of the last row is the placeholder.
+    /// Whether a field of the last row in `columns` is the placeholder.
     pub(crate) fn is_last_of(&self, field: &Field, columns: &[Column]) -> bool {
         // A list or a map stands for the placeholder if that is its only element or key.
         let leaf = if matches!(field.kind, Kind::List | Kind::Map) { &field.children[0] } else { field };

@@ -78,6 +78,7 @@ impl Decoder {
 
     /// The name of the record or message with which these bytes were written, if its schema has been fetched.
     pub(crate) fn record_name(&self, bytes: &[u8]) -> Option<String> {
+        // `None` means that no header has the schema's id, so the bytes must start with it.
         let Ok(Lookup::Ready(payload)) = self.registry.as_ref()?.open_cached(bytes, None) else { return None };
         match payload.codec.message() {
             Some(message) => Some(message.full_name().to_owned()),
@@ -119,12 +120,14 @@ impl Decoder {
         Ok(Value::Typed(datum, shape))
     }
 
-    /// Unwraps `{"schema": …, "payload": …}`, which Connect's `JsonConverter` writes. `None` for other JSON.
+    /// Unwraps `{"schema": …, "payload": …}`, which Connect's `JsonConverter` writes. `None` for other JSON, and for an
+    /// envelope with an invalid schema or a payload that does not match it.
     pub(crate) fn envelope<'a>(&mut self, text: &'a str) -> Option<Value<'a>> {
         if !may_be_envelope(text) {
             return None;
         }
-        // The schema is most of the text and rarely changes, so it is compared instead of scanned.
+        // The schema is most of the text and rarely changes, so it is compared instead of scanned. `rest` is the text
+        // from the payload on, and `shape` has the types that the schema declares.
         let known = self.shapes.iter().find_map(|(key, shape, _)| match key {
             ShapeKey::Envelope(start) => Some((text.strip_prefix(start.as_str())?, shape.clone())),
             ShapeKey::Registered(..) => None,
@@ -138,11 +141,11 @@ impl Decoder {
                     return Some(Value::Json(payload_of(rest)?, None));
                 };
                 let start = text[..text.len() - rest.len()].to_owned();
-                // An envelope always has Connect's JSON, which the flag says.
+                // `true` is `is_connect`: an envelope's payload is always JSON as Connect writes it.
                 (rest, self.remember(ShapeKey::Envelope(start), connect::shape(&schema), true).0)
             }
         };
-        // The last brace closes the envelope.
+        // The last brace closes the envelope, and is no part of the payload.
         Some(match connect::decode(&shape, rest.trim_ascii_end().strip_suffix('}')?).ok()? {
             Datum::Null => Value::Tombstone,
             datum => Value::Typed(datum, shape),

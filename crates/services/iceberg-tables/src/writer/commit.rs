@@ -31,35 +31,41 @@ const FOREIGN_ROWS: &str = "another engine has written rows without `_kafka`, so
     nor delete them";
 
 impl Writer {
-    /// Without changes, it only checks that the table is as this writer knows it.
-    /// Otherwise it flushes the buffer, commits, and continues from the committed state. After an error, the writer
-    /// must be dropped.
+    /// Uploads the buffered rows, commits them with the progress, and continues from the committed state. Without
+    /// changes, it only checks that the table is as this writer knows it. After an error, the writer must be dropped.
     pub(crate) async fn commit(&mut self) -> Result<()> {
         if !self.has_changes() {
             return self.check(self.lake.catalog.load(&self.table_name).await?.as_ref());
         }
-        // The topic has had only tombstones or undecodable records, which do not show whether it has change events.
+        // `target` is the table as this writer knows it. There is none yet if the topic has had only tombstones or
+        // undecodable records, which do not show whether it has change events. The table then gets the mode for other
+        // records: the configured one, or else upsert for a compacted topic and append for any other.
         if self.target.is_none() {
             self.create(self.plain_mode()).await?;
         }
 
         self.flush().await?;
-        // A column that has replaced its field's earlier ones takes the field's name.
+        // A field whose type changes gets another column, with the type as a suffix. Once that has replaced the earlier
+        // ones, it takes the field's name.
         self.promote_columns();
         self.progress.commit = self.lake.new_commit_id();
 
+        // `rows` converts records to rows. The progress stores what it has learned, for the next writer: the errors
+        // that keep occurring, the renamed columns, and the columns without values.
         if let Some(target) = &mut self.target {
             self.progress.errors = target.rows.errors.reports();
             self.progress.renames = target.rows.renames.clone();
             self.progress.empty_columns = target.rows.empty_columns.clone();
-            // `columns_commit` lets a later load detect a rollback to a snapshot that still needs those columns.
+            // `columns_commit` lets a later load detect that the table was rolled back to a snapshot which still needs
+            // the removed columns.
             if std::mem::take(&mut target.rows.has_removed_columns) {
                 self.progress.columns_commit = Some(self.progress.commit.clone());
             }
         }
 
-        // A partition's rebuild ends when it has passed the offset at which the log ended then. Once all have, only the
-        // types that fields have lost are still remembered.
+        // A rebuild fills the table again from the log. It ends for a partition when the next offset, `position.0`,
+        // reaches the one at which the log ended when it began. `former_types` are the types from before the rebuild.
+        // Once that is over, only those that the fields no longer have are kept.
         let positions = &self.progress.positions;
         self.progress
             .rebuilt_below
@@ -69,8 +75,9 @@ impl Writer {
             self.progress.former_types = target.rows.former_types.clone();
         }
 
-        // This commit applies a scan of the log for missed deletes. That resolves all doubts but those since the scan
-        // began.
+        // A doubt is a reason why the table may have rows of deleted keys, such as a tombstone that expired unread.
+        // `log_keys` is the result of a scan of the log for the keys that still exist. If this commit applies one, only
+        // the doubts since the scan began remain.
         let reconciles = self.due_log_keys().is_some();
         if reconciles {
             self.progress.doubts = self.new_doubts.clone();
@@ -80,6 +87,8 @@ impl Writer {
         let table = loop {
             let error = match self.attempt().await {
                 Ok(table) => break table,
+                // Only the errors of the catalog, the store or a local file are retried. They include a conflict with
+                // another commit.
                 Err(Error::Table(error)) => error,
                 Err(other) => return Err(other),
             };
@@ -94,7 +103,8 @@ impl Writer {
             self.lake.back_off(failures).await;
         };
 
-        // An attempt adds its findings to a copy of the progress, so the writer takes them from the committed table.
+        // An attempt records what it finds, such as a difference or the end of a read, in a copy of the progress. So
+        // the writer takes these fields from the committed table.
         let stored = Progress::of(&table)?;
         self.progress.is_edited = stored.as_ref().and_then(|progress| progress.is_edited);
         let has_ended_read = self.has_ended_read();
@@ -107,12 +117,16 @@ impl Writer {
         }
         self.progress.difference = stored.and_then(|progress| progress.difference);
 
+        // `check` compares the table with `committed` from now on. `state` is what the process keeps about the table
+        // beyond this writer's life.
         self.committed = self.progress.clone();
         self.log_keys.take_if(|_| reconciles);
         self.state.commits.fetch_add(1, Relaxed);
         self.state.set_committed(&self.committed, self.lake.clock.now_ms());
 
         let Some(target) = &mut self.target else { return Ok(()) };
+        // The table now has the pending files, and has applied the changes of keys that `upserts` tracks. The ids are
+        // those that `check` expects.
         target.pending = Vec::new();
         target.pending_since_ms = None;
         target.upserts.clear();
@@ -123,6 +137,7 @@ impl Writer {
         if table.metadata.schema()? != target.rows.schema {
             return Err(Error::Superseded);
         }
+        // This drops the empty columns that a column of another type has replaced. The next commit stores that change.
         self.remove_replaced_columns();
         Ok(())
     }
@@ -153,7 +168,7 @@ impl Writer {
 
     /// Makes one attempt at the commit, and returns the table that has it.
     async fn attempt(&self) -> Result<Table> {
-        // Maintenance takes the same lock for its commits.
+        // The index finds the row that an upsert replaces. Maintenance takes the same lock for its commits.
         let mut index = self.state.index.lock().await;
         let table = self.lake.catalog.load(&self.table_name).await?.ok_or(Error::Superseded)?;
         let stored = Progress::of(&table)?;
@@ -187,6 +202,7 @@ impl Writer {
 
         let mut progress = self.progress.clone();
         progress.foreign_rows = stored.as_ref().and_then(|stored| stored.foreign_rows);
+        // `is_edited` says that another engine has changed rows since the table was created or reset.
         progress.is_edited = stored.map_or(Some(false), |stored| stored.is_edited);
         if has_deletes {
             // The rows with which a table was adopted, and those that `resume` has accepted, are already known.
@@ -208,6 +224,7 @@ impl Writer {
             progress.difference.get_or_insert_with(|| UNDECIDED.to_owned());
         }
 
+        // This adds the findings to the current read, and closes that read if this commit applies its end.
         progress.count_read(&findings.read, &target.rows);
         let table = self.lake.commit(&table, change, Some(&progress)).await?;
         if findings.stale_rows > 0 {

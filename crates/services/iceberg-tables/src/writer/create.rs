@@ -16,8 +16,9 @@ use crate::values::{Value, debezium};
 /// Iceberg numbers the fields of a partition spec from here.
 const FIRST_PARTITION_FIELD_ID: i32 = 1000;
 
-/// Fails unless a table that the service does not write from this topic is waiting for it. One with rows must say so,
-/// because another writer may own it.
+/// Fails unless the service may adopt this table for the topic. The service must never have written it, and its topic
+/// property must name this topic. A table without snapshots needs no such property, but one with snapshots may belong
+/// to another writer.
 pub(super) fn check_vacant(table: &Table, topic: &str) -> Result<()> {
     let properties = &table.metadata.properties;
     let is_written = properties.contains_key(Mode::PROPERTY) || properties.contains_key(progress::KEY);
@@ -36,9 +37,10 @@ pub(super) fn check_vacant(table: &Table, topic: &str) -> Result<()> {
 
 impl Writer {
     /// Creates or adopts the table, and appends the records that have waited for it. Fails with `Superseded` if another
-    /// writer has been faster.
+    /// writer has been faster. `mode` says what the table holds, such as every record or the latest of each key.
     pub(super) async fn create(&mut self, mode: Mode) -> Result<()> {
         let table = match self.lake.catalog.load(&self.table_name).await? {
+            // The service already writes this table from this topic.
             Some(table) if Mode::for_topic(&table, &self.topic.name).is_some() => return Err(Error::Superseded),
             Some(table) => self.adopt(&table, mode).await?,
             None => self.create_new(mode).await?,
@@ -46,11 +48,13 @@ impl Writer {
         let location = table.files.location();
         tracing::info!(topic = self.topic.name, mode = mode.name(), location, "started a table");
 
+        // The target hashes record keys as the index of the table's keys does.
         let hasher = self.state.index.lock().await.hasher();
         let target = self.target.insert(Target::new(&table, &self.topic, &self.committed, hasher)?);
         self.first_record = None;
         // These are the tombstones and undecodable records that came before any record had shown the table's mode.
         for (record, cause) in std::mem::take(&mut self.undecided) {
+            // `is_exact` is false if the row has an error.
             let is_exact = target.append(&record, cause.map_or(Value::Tombstone, Value::Invalid), &self.lake);
             self.state.count_record(is_exact.expect("these values add no columns"));
             // An older record of a deleted key may still come from another partition. This time lets the writer notice
@@ -105,7 +109,8 @@ impl Writer {
         for item in options.partition_by(mode) {
             rows.declare_parents(&item.path);
         }
-        // The row itself is discarded. Appending it adds the columns that the first record needs.
+        // The row itself is discarded. Appending it adds the columns that the first record needs. A record that cannot
+        // be decoded or has no row adds none, so the partition columns must then be declared.
         if let Some(record) = &self.first_record
             && let Ok(value) = self.decoder.decode(record, options.format)
             && let Some(value) = debezium::row_of(value, mode)
@@ -133,11 +138,14 @@ impl Writer {
         Ok((rows.schema.project(is_needed), spec))
     }
 
-    /// Adds `_kafka` and the service's properties. The table keeps its columns and its partitioning.
+    /// Takes over a table that a user has created. It adds the service's properties and `_kafka`, the struct with a
+    /// record's Kafka metadata. The table keeps its columns and its partitioning. Fails with `Superseded` if the table
+    /// has changed meanwhile, after which the writer starts again from its current state.
     async fn adopt(&self, table: &Table, mode: Mode) -> Result<Table> {
         check_vacant(table, &self.topic.name)?;
         let last_assigned_field_id = table.metadata.last_column_id;
         let mut last_id = last_assigned_field_id;
+        // No column stays required, because any record can lack a value.
         let mut fields = all_optional(table.metadata.schema()?.root());
         if fields.iter().all(|field| !field.name.eq_ignore_ascii_case(KAFKA)) {
             let mut kafka = crate::rows::kafka_struct();
@@ -145,6 +153,7 @@ impl Writer {
             fields.push(kafka);
         }
         let schema = Schema::new(fields);
+        // This fails if the table has a column `_kafka` of another type.
         check_schema(&schema).map_err(iceberg::Error::Invalid)?;
         // This only checks that the service can compute the table's partitions.
         Partitioner::new(table.metadata.spec()?, &schema)?;
@@ -152,9 +161,12 @@ impl Writer {
         let mut properties = self.properties(mode);
         // The columns up to this id keep the types that the user has chosen.
         properties.insert(ADOPTED_PROPERTY.to_owned(), last_assigned_field_id.to_string());
+        // The property lets the writer know later that the table may have rows which are not from the topic.
         if has_rows(table) {
             properties.insert(ADOPTED_ROWS_PROPERTY.to_owned(), true.to_string());
         }
+        // The commit fails with a conflict if the table's snapshot, schema or last field id has changed since it was
+        // loaded.
         let mut commit = table.conditional_commit();
         commit.requirements.push(Requirement::AssertLastAssignedFieldId { last_assigned_field_id });
         // In Iceberg's protocol, the schema id -1 means the schema that this commit adds.

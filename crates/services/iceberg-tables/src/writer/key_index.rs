@@ -61,9 +61,9 @@ pub(super) fn partition_of(entry: Entry) -> i32 {
 #[derive(Clone)]
 pub(crate) struct KeyHasher {
     keyed: SipHasher13,
-    /// Hashes can be compared only if they were made with the same ones.
+    /// The renames of the key's columns. Hashes can be compared only if they were made with the same renames.
     pub(super) names: Arc<KeyNames>,
-    /// The same holds for this.
+    /// Whether keys in JSON are compared by their values. This must be the same for comparable hashes too.
     pub(super) compares_values: bool,
 }
 
@@ -134,8 +134,7 @@ impl RunFile {
         RunFile { directory, file: None, end: 0 }
     }
 
-    /// Takes the entries.
-    /// Sorts them, and appends them to the file as one run.
+    /// Sorts the entries, appends them to the file as one run, and empties `entries`.
     pub(super) fn write_run(&mut self, entries: &mut Vec<Entry>) -> io::Result<Run> {
         let file = match &self.file {
             Some(file) => file,
@@ -196,7 +195,8 @@ pub(crate) struct KeyIndex {
     local: RunFile,
     /// By the URL of the data file.
     runs: HashMap<String, Vec<Run>>,
-    /// The same for the number of rows without `_kafka`, if there are any.
+    /// By the URL of the data file: the number of its rows without `_kafka`, the column with a record's partition and
+    /// key.
     foreign_rows: HashMap<String, u64>,
 }
 
@@ -242,7 +242,9 @@ impl KeyIndex {
         Ok(())
     }
 
-    /// Reads a data file's keys, and writes them to runs. The schema `keys` has only the partition and the key.
+    /// Reads a data file's keys, and writes them to runs, each with its row's position in the file. The schema `keys`
+    /// has only the Kafka partition and the record key, in that order, which are fields of the table's column `_kafka`.
+    /// `mode` decides which record keys count as the same row.
     async fn index(&mut self, file: &DataFile, files: &Files, keys: &Schema, mode: Mode) -> Result<Vec<Run>> {
         let mut reader = DataReader::open(files, file, keys).await?;
         let mut runs = Vec::new();
@@ -253,8 +255,10 @@ impl KeyIndex {
         while let Some(batch) = reader.next().await? {
             let partitions = &batch.columns[0];
             let keys = &batch.columns[1];
-            // A column has a word only for a value that is not null, and only a row without `_kafka` lacks a partition.
+            // `words` has a column's integers, one for each value that is not null. Only a foreign row, which another
+            // engine has written without `_kafka`, lacks a partition.
             foreign_rows += (batch.rows - partitions.words().len()) as u64;
+            // A span has the positions of one row's values in the column. For a null, that range is empty.
             for (partition, key) in partitions.spans().zip(keys.spans()) {
                 // A row without a key gets no entry, because no record can replace it.
                 if let ([partition], Some(key)) = (&partitions.words()[partition.values], key.values.last()) {

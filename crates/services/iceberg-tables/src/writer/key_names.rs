@@ -73,6 +73,7 @@ pub(super) fn members(payload: &[u8]) -> Option<(Vec<String>, Vec<&str>)> {
     let mut scanner = scanner(std::str::from_utf8(payload).ok()?);
     let mut names = Vec::new();
     let mut values = Vec::new();
+    // `open` and `more` return whether a member follows before the closing brace. `skip` returns a value's text.
     let mut has_more = scanner.peek() == Some(b'{') && scanner.open(b'}').ok()?;
     while has_more {
         names.push(scanner.name().ok()?.into_owned());
@@ -84,10 +85,14 @@ pub(super) fn members(payload: &[u8]) -> Option<(Vec<String>, Vec<&str>)> {
 }
 
 impl Writer {
-    /// Notes a rename of the record's key columns. That changes the keys' hashes, so the pending ones are committed first.
+    /// Notes a rename of the record's key columns. Rows are matched by their keys' hashes, which a rename changes,
+    /// so it returns `Need::Commit` while rows are pending.
     #[inline]
     pub(super) fn follow_key_names(&mut self, record: &ConsumerRecord) -> Result<(), Need> {
+        // `target` is the table, once it exists. This concerns only one that is written from a database's change
+        // events.
         let Some(target) = self.target.as_mut().filter(|target| target.mode.has_change_events()) else { return Ok(()) };
+        // Vltava's connectors add the header with the columns' ids once a column has been renamed.
         let Some((header, key)) = debezium::ids_header(record).zip(record.key.as_ref()) else { return Ok(()) };
         // The last header that was checked is remembered, because most events repeat it.
         if target.key_header.as_ref() == Some(header) {
@@ -97,13 +102,16 @@ impl Writer {
         let renamed =
             debezium::parse_header(header).and_then(|ids| self.progress.key_names.with(key_payload(key), &ids));
         match renamed {
-            // A difference is reported as the condition `table-differs`.
+            // The rename is ignored. `difference` says why the table may no longer match the topic, and is reported as
+            // the condition `table-differs`.
             Some(names) if !names.is_within_limits() => _ = self.progress.difference.get_or_insert(TOO_MANY.to_owned()),
+            // The table has uncommitted rows or deletes. The caller commits them, and passes the same record again.
             Some(_) if target.has_rows() => return Err(Need::Commit),
             Some(names) => {
+                // The hasher applies the names to further keys, and `progress` stores them with the next commit.
                 target.upserts.hasher.names = Arc::new(names.clone());
                 self.progress.key_names = names;
-                // A finished scan of the log has the old hashes, so it is discarded.
+                // The result of a scan for the keys in the topic's log has the old hashes, so it is discarded.
                 self.log_keys = None;
             }
             None => {}

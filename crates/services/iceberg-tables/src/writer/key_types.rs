@@ -221,6 +221,7 @@ pub(super) fn identity_by_value(mode: Mode, key_names: &KeyNames, key: &[u8]) ->
     let values: Vec<String> = texts.iter().enumerate().map(value).collect();
 
     let schema_name = envelope.filter(|_| !mode.has_change_events()).and_then(struct_name);
+    // `first` gives the names that the key's columns had before any rename, so that a rename keeps the identity.
     Some(serde_json::to_vec(&(schema_name, key_names.first(&names), values)).expect("they are strings"))
 }
 
@@ -233,6 +234,7 @@ impl Writer {
         let may_have_types = match (target.mode, &key[..]) {
             (Mode::Append | Mode::UpsertByPartition, _) => false,
             (mode, [b'{', ..]) => mode.has_change_events() || key.starts_with(ENVELOPE_START),
+            // In this mode the keys are 64-bit numbers, which from 2^24 on look as if they began with a schema id.
             (Mode::ChangesByNumber, _) if key.len() == size_of::<i64>() => false,
             // The schema id 0 does not exist, so this is a small number.
             (_, [0, 0, 0, 0, 0, ..]) => false,
@@ -295,37 +297,42 @@ impl Writer {
     }
 
     /// Remembers a new schema of the keys. The table differs if that schema's keys may not match the rows of an earlier
-    /// one.
+    /// one. `Need::Commit` makes the caller commit the pending rows, and then try the record again.
     fn add_key_schema(&mut self, schema: KeySchema, record: &ConsumerRecord) -> Result<(), Need> {
         let time_ms = record.timestamp_ms;
-        // The read removes the rows with the earlier keys.
+        // This key shows the schema of a read's rows. The read removes the rows with the earlier keys, so they need not
+        // match.
         let is_key_of_read = self.progress.key_types.awaits_key_after_read && self.is_in_or_after_read(record);
+        // `target` is the existing table with its uncommitted rows. The caller has returned early if there is none.
         let target = self.target.as_mut().expect("the caller has its mode");
         let types = &mut self.progress.key_types;
 
         let relatives = || types.schemas.iter().filter(|earlier| earlier.family == schema.family);
         let is_change = relatives().next().is_some();
-        // Another partition can have older records, so the table may read the source's later schema first.
+        // Another partition can have older records, so the table may read the source's later schema first. If this
+        // record is not newer than the last change, the schemas are therefore also compared in the other direction.
         let is_older = types.changed_ms >= Some(time_ms);
         let is_related = |known: &KeySchema| schema.continues(known) || (is_older && known.continues(&schema));
         let keeps_rows = !is_change || relatives().any(is_related);
 
         // Only keys in JSON can be compared by their values.
         if is_change && !matches!(schema.family, Family::Registry(_)) && !types.compares_values {
-            // The keys' hashes change, so the pending ones are committed first.
+            // An upsert finds its row by a hash of the key. The hashes change, so the rows with the old ones are
+            // committed first.
             if target.has_rows() {
                 return Err(Need::Commit);
             }
             types.compares_values = true;
             target.upserts.hasher.compares_values = true;
-            // A finished scan of the log has the old hashes, so it is discarded.
+            // `log_keys` has the keys from a scan of the topic's log, with the old hashes, so it is discarded.
             self.log_keys = None;
         }
         types.schemas.truncate(MAX_SCHEMAS - 1);
         types.schemas.insert(0, schema);
         types.changed_ms = types.changed_ms.max(Some(time_ms));
 
-        // With this header, the connector reads the table again or has raised a condition.
+        // If the record has the header that relates it to a read, the connector reads the table again or has raised a
+        // condition.
         if !keeps_rows && !is_key_of_read && super::reads::part_of(record).is_none() {
             let cause = "the schema of the keys has changed, so later records may not replace or delete the earlier rows; \
                 it needs a new snapshot of the source";

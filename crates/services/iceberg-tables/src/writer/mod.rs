@@ -10,7 +10,11 @@
 //! The progress has the table's offsets. A table "differs" if it may no longer match its topic, which raises a
 //! condition. A "doubt" is a reason why it may have missed deletes, and a "scan" of the log resolves it. A "read" is a
 //! connector's new read of its whole source table. A "placeholder" stands in a change event for a large value that has
-//! not changed.
+//! not changed. "Column ids" identify the source's columns across renames, and Vltava's connectors send them in a
+//! header. A "change event" is Debezium's record of an insert, an update, a delete or a truncate in a source table. A
+//! "rebuild" writes the table again from the topic. A table's `Mode` says what it holds: every record (`Append`), the
+//! last record of each key (`Upsert`, or `UpsertByPartition` for each partition), or the rows that change events
+//! describe (`Changes` and `ChangesByNumber`).
 
 mod commit;
 mod create;
@@ -82,7 +86,7 @@ pub(crate) enum Need {
     Schema(SchemaId),
     Flush,
     Commit,
-    /// A search for column ids in the rows of an earlier release.
+    /// A search for change events with column ids that an earlier release has written without following the ids.
     IdSearch,
     /// The topic belongs to a service, and must get no table or no further rows.
     Exclusion,
@@ -138,7 +142,7 @@ struct Target {
     key_header: Option<Bytes>,
     /// The last record's header with column ids, and the doubt in it.
     doubt: (Option<Bytes>, Option<Doubt>),
-    /// Those of the keys whose types have been checked, the newest first.
+    /// The forms of the keys whose types have been checked, the newest first. Keys with one schema have one form.
     key_forms: Vec<KeyForm>,
     /// It has followed no column ids yet, so an earlier release may have ignored those of its change events.
     needs_id_search: bool,
@@ -154,8 +158,9 @@ impl Writer {
         let table_name = topic.table_name();
         *state.table_name.lock() = Some(table_name.clone());
         let mut table = lake.catalog.load(&table_name).await?;
-        // This comes first, because `resume` is no remedy for another topic's table.
-        // A table that was created in advance counts as missing until the first record makes the writer adopt it.
+        // A table without a mode is not written from this topic. It must have been created in advance, and counts as
+        // missing until the first record makes the writer adopt it. This check precedes that for an obstacle, because
+        // `resume` is no remedy for another topic's table.
         if let Some(other) = table.take_if(|table| Mode::for_topic(table, &topic.name).is_none()) {
             create::check_vacant(&other, &topic.name)?;
         }
@@ -168,6 +173,7 @@ impl Writer {
             return Err(Error::Stopped(obstacle));
         }
 
+        // The table's keys must be hashed as in the key index, which outlives a writer.
         let hasher = state.index.lock().await.hasher();
         let target = table.as_ref().map(|table| Target::new(table, &topic, &committed, hasher)).transpose()?;
         // After a mirror's switch to this cluster, the topic has another id, which the next commit records.
@@ -251,6 +257,8 @@ impl Writer {
         // It does so after half of `delete.retention.ms`, but at most once an hour.
         let is_outdated =
             |retention_ms: i64| now.caught_up_ms - before.caught_up_ms > (retention_ms / 2).max(3_600_000);
+        // `unproven` is the last change of the source's columns that its connector could not follow for certain. A
+        // different `last_id` means a new column, and `due_log_keys` is the result of a scan that is ready to apply.
         now.positions != before.positions
             || now.difference != before.difference
             || now.doubts != before.doubts
@@ -271,8 +279,8 @@ impl Writer {
             .is_some_and(|since_ms| self.lake.clock.now_ms() - since_ms > self.lake.maintenance.orphan_retention_ms / 4)
     }
 
-    /// Appends a record, unless something is needed first.
-    /// After a `Need`, the caller provides it and passes the same record again.
+    /// Turns a record into a buffered row or delete, and moves the progress past it, unless something is needed first.
+    /// After a `Need`, the caller passes that to `provide`, and then appends the same record again.
     #[inline]
     pub(crate) fn append(&mut self, record: &ConsumerRecord) -> std::result::Result<(), Need> {
         if let Some(need) = self.target.as_ref().and_then(Target::need) {
@@ -282,16 +290,18 @@ impl Writer {
         if self.has_ended_read() {
             return Err(Need::Commit);
         }
+        // The connector ends a read with a marker record in each partition, which becomes no row.
         if let Some(end) = end_of(record) {
             return self.end_read(record, end);
         }
 
-        // Only the pattern has selected this compacted topic, and the record is the state of Connect or a registry,
-        // which may have secrets.
+        // The topic is compacted, and only the service's pattern `topics` has selected it, not its own configuration.
+        // If it has the state of Connect or a Schema Registry, it may have secrets, which must not reach a table.
         if self.topic.is_matched && self.topic.tombstone_retention_ms.is_some() && service_topics::has_state(record) {
             return Err(Need::Exclusion);
         }
 
+        // A filler key identifies no row, so it is removed.
         let has_filler_key = record.headers.iter().any(|header| header.key == FILLER_KEY_HEADER);
         let keyless = has_filler_key.then(|| ConsumerRecord { key: None, ..record.clone() });
         let record = keyless.as_ref().unwrap_or(record);
@@ -301,13 +311,16 @@ impl Writer {
             return Err(Need::IdSearch);
         }
 
-        // `part` says how the record relates to a read, if its header names one.
+        // `part` says how the record relates to a read, if its header names one. A new read is opened here.
         let part = reads::part_of(record);
         self.follow_read(part.and_then(Part::id))?;
         self.has_differed = false;
+        // These note a rename of the key's columns and a new schema of the key. A rename changes the keys' hashes, so
+        // it first needs a commit.
         self.follow_key_names(record)?;
         self.follow_key_types(record)?;
 
+        // The decoder does no I/O. It fails with the id of a schema that must be fetched first.
         let value = self.decoder.decode(record, self.topic.options.format).map_err(Need::Schema)?;
         let mut has_placeholder = false;
         let mut is_row = false;
@@ -316,20 +329,25 @@ impl Writer {
                 // A record from before the running rebuild is replayed: its values are converted to the table's types.
                 let rebuilt_below = self.progress.rebuilt_below.get(&record.partition.partition);
                 target.rows.is_replayed = rebuilt_below.is_some_and(|below| record.offset < *below);
+                // From the start of a read on, each top-level field needs a column of its exact type.
                 target.rows.is_in_read =
                     self.progress.read.as_ref().is_some_and(|read| read.includes_or_precedes(record, part));
 
                 let rows_before = target.rows.batch.rows;
                 let placeholders_before = target.upserts.unchanged.len();
+                // `is_exact` is false if the row has an error. `Full` means that the buffer has no capacity for it.
                 let is_exact = target.append(record, value, &self.lake).map_err(|Full| Need::Flush)?;
                 self.state.count_record(is_exact);
 
-                // In these modes, a key has one row across all partitions, so its events can be read out of order.
+                // In these modes, a key has one row across all partitions. If the key has moved to another partition,
+                // its events can be read out of order, so `doubt_order` checks for a row that is older than a delete.
                 let may_move = !matches!(target.mode, Mode::Append | Mode::UpsertByPartition) && record.key.is_some();
                 is_row = target.rows.batch.rows > rows_before;
                 has_placeholder = target.upserts.unchanged.len() > placeholders_before;
 
-                // A truncate that Connect has not written to every partition removes only the rows of its own.
+                // The table differs after a truncate that Connect has not written to every partition, because that
+                // removes only the rows of its own. It also differs after an update or a delete without a key
+                // (`keyless_change`), and if values may be in the wrong columns (`difference`).
                 let is_local =
                     || self.topic.logs.len() > 1 && record.headers.iter().all(|header| header.key != BROADCAST_HEADER);
                 let keyless_change = target.upserts.take_keyless_change();
@@ -365,7 +383,10 @@ impl Writer {
                     Value::Invalid(cause) if may_wait => self.undecided.push((record.clone(), Some(cause))),
                     value => {
                         self.first_record = Some(record.clone());
+                        // A key that is a 64-bit number can look as if it began with a schema id, so it has a mode of
+                        // its own.
                         let is_number = record.key.as_deref().is_some_and(|key| debezium::is_number(key, &value));
+                        // `is_envelope` recognizes the value of a change event.
                         return Err(Need::Table(match may_be_changes && debezium::is_envelope(value) {
                             true if is_number => Mode::ChangesByNumber,
                             true => Mode::Changes,
@@ -377,12 +398,15 @@ impl Writer {
             }
         }
 
-        // The offsets before the record may be a gap, in which compaction may have removed a tombstone.
+        // A `Position` is the next offset to read, with the leader epoch of the record before it. The offsets before
+        // the record may be a gap, in which compaction may have removed a tombstone.
         self.skip_to(record.partition.partition, Position(record.offset, None));
         self.progress.positions[record.partition.partition as usize] = Position(record.offset + 1, record.leader_epoch);
+        // The value behind a placeholder may have been in an event that the writer has not read.
         if has_placeholder {
             self.doubt_placeholder(record);
         }
+        // An open read keeps track of its rows and columns, and of the keys that change while it runs.
         self.note_in_read(record, part, is_row, self.has_differed);
         Ok(())
     }
@@ -482,10 +506,12 @@ impl Target {
         rows.renames = committed.renames.clone();
         // The rows of a table that was created in advance are from no event.
         rows.is_blank |= committed.commit.is_empty();
+        // Change events are rows of a database, so a value of another type is no stray value.
         rows.has_valid_types = mode.has_change_events();
         rows.former_types = committed.former_types.clone();
         // If another engine has swapped the names of columns, they stay linked to their fields.
         rows.keep_fields(table);
+        // `has_lineages` is true once the table has followed column ids.
         let needs_id_search = rows.has_valid_types && !rows.is_blank && !rows.renames.has_lineages();
         Ok(Target {
             uuid: table.metadata.table_uuid.clone(),
@@ -557,6 +583,7 @@ impl Target {
             Mode::Append => return self.rows.append(record, &value),
             Mode::Upsert | Mode::UpsertByPartition => Event::Plain(value),
             Mode::Changes | Mode::ChangesByNumber => {
+                // This takes the database's time from the envelope, before `unwrap` discards that.
                 self.rows.note_envelope(record, &value);
                 debezium::unwrap(value)
             }

@@ -20,9 +20,11 @@ impl<'a> NewFiles<'a> {
         NewFiles { files: &target.files, rows: &target.rows, open: None, finished: Vec::new() }
     }
 
-    /// Returns the positions of the batch's rows in the order in which the files have them.
+    /// Appends the rows to the files of their table partitions. Returns the indexes of the batch's rows in the order in
+    /// which the files have them, from which an upsert finds each row's position in its file.
     pub(super) async fn write(&mut self, batch: Batch) -> Result<Vec<usize>> {
         let mut order = Vec::with_capacity(batch.rows);
+        // `split` groups the rows by table partition.
         for part in self.rows.partitioner.split(batch) {
             // The open file continues from the previous batch only if it is for the same table partition.
             if let Some(other) = self.open.take_if(|file| *file.partition() != part.partition) {
@@ -33,6 +35,7 @@ impl<'a> NewFiles<'a> {
                 none => none.insert(DataWriter::new(self.files, &self.rows.schema, part.partition)?),
             };
             file.write(part.batch).await?;
+            // `part.rows` has the positions that the part's rows had in the batch.
             order.extend(part.rows);
         }
         Ok(order)

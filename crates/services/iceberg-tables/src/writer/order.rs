@@ -15,6 +15,7 @@ pub(super) const NO_TIME_MS: i64 = -1;
 #[derive(Clone, Copy)]
 #[repr(Rust, packed(8))]
 pub(super) struct KeyEvent {
+    /// A 128-bit value with a hash of the key in its top 80 bits, and the topic's partition in its lowest 16.
     pub(super) entry: Entry,
     pub(super) time_ms: i64,
 }
@@ -35,7 +36,7 @@ impl From<KeyEvent> for Entry {
     }
 }
 
-/// The timestamp that the record's row has.
+/// The timestamp of the record's row. `NO_TIME_MS` if the record has none, or one that a column cannot hold.
 #[inline]
 pub(super) fn time_of(record: &ConsumerRecord) -> i64 {
     timestamp_of(record).map_or(NO_TIME_MS, |_| record.timestamp_ms)
@@ -57,11 +58,13 @@ pub(super) fn events_of(events: &[KeyEvent], key: Entry) -> &[KeyEvent] {
     &rest[..rest.iter().take_while(|event| event.hash() == hash_of(key)).count()]
 }
 
-/// Takes events that are sorted by key and then as they were read, and puts those of each key in their order. Returns
-/// the oldest time of an event that was read after a newer one of its key.
+/// Takes events that are sorted by key and then as they were read, and puts those of each key in their order, so that
+/// the last one decides the key's row. It may lower their `time_ms`. Returns the oldest time of an event that was read
+/// after a newer one of its key, which may have needed a value from it. `None` if there is no such event.
 pub(super) fn put_in_order(events: &mut [KeyEvent]) -> Option<i64> {
     let mut late_ms = None;
     for events in events.chunk_by_mut(|event, next| event.hash() == next.hash()) {
+        // Events of a single partition were read in the order of their offsets already.
         if events.iter().all(|event| event.partition() == events[0].partition()) {
             continue;
         }

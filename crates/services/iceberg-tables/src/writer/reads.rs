@@ -72,8 +72,8 @@ impl Read {
         self.end.as_ref().is_some_and(|(partitions, ..)| self.ends.len() >= *partitions)
     }
 
-    /// Retention or a transform may have removed rows. Their old versions must then stay.
-    /// Returns whether the read may remove the rows that it lacks.
+    /// Whether the read may remove the rows that it lacks. It may if all its rows have arrived, or if only compaction
+    /// can have removed the others. If retention or a transform has removed a row, its old version must stay.
     pub(super) fn replaces_rows(&self) -> bool {
         self.may_lack_rows || self.is_whole()
     }
@@ -111,10 +111,13 @@ impl Progress {
         let replaces_rows = read.replaces_rows();
         let (_, rows, signal) = read.end.unwrap_or_default();
 
-        // A read says nothing about another engine's rows, or about those of a lost log beyond its end.
+        // A read says nothing about another engine's rows, or about those of a lost log beyond its end. `foreign_rows`
+        // are rows that no record can replace, and `is_edited` says that another engine has changed the table. Below
+        // the offset in `lost_below`, a partition's rows may come from a log that was truncated or deleted.
         let has_foreign_rows = self.foreign_rows.is_some() && self.is_edited == Some(true);
         let has_lost_rows = self.lost_below.iter().any(|(partition, below)| read.ends.get(partition) < Some(below));
-        // A placeholder keeps the value of the row that it replaces, which may be one from before the read.
+        // A placeholder stands for an unchanged value in a change event. It keeps the value of the row that it
+        // replaces, which may be one from before the read.
         let may_have_old_values = !is_whole && self.newest_placeholder_ms.is_some();
         let keeps_old_values = counts.has_other_rows || has_foreign_rows || has_lost_rows || may_have_old_values;
         // Only the read's rows and later ones are left, so the columns that none of them has used are empty.
@@ -172,7 +175,8 @@ impl Writer {
         self.progress.read.as_ref().is_some_and(|read| read.has_keyless_rows && is_young(read))
     }
 
-    /// Opens the read with this id, unless it is open or over.
+    /// Opens the read with this id, unless it is open or over. A table in the mode `Append` keeps every record, and
+    /// follows no read.
     #[inline]
     pub(super) fn follow_read(&mut self, id: Option<i64>) -> Result<(), Need> {
         let (Some(id), Some(target)) = (id, self.target.as_mut().filter(|target| target.mode != Mode::Append)) else {
@@ -184,27 +188,34 @@ impl Writer {
             return Ok(());
         }
 
-        // The read's rows are compared with committed ones.
+        // The read's rows are compared with committed ones, so uncommitted rows and deletes must be committed first.
         if target.has_rows() {
             return Err(Need::Commit);
         }
         *read = Some(Read { id, began_ms: self.lake.clock.now_ms(), has_all_columns: true, ..Read::default() });
-        // The read writes the rows with errors again.
+        // The read writes the rows with errors again, so the recent errors are cleared.
         target.rows.errors = Errors::new(&[], target.rows.schema.root());
         Ok(())
     }
 
-    /// Takes the record that ends a read in its partition. It is no row.
+    /// Handles the marker record that ends a read in its partition, and advances the partition's position past it. The
+    /// marker does not become a row. `end` is its parsed header. An error names what the caller must do before it
+    /// passes the record again.
     #[cold]
     pub(super) fn end_read(&mut self, record: &ConsumerRecord, mut end: End) -> Result<(), Need> {
+        // The marker may be the first record of its read, if the table was empty or compaction has removed the rows.
         self.follow_read(Some(end.id))?;
         let partition = record.partition.partition;
         if let Some(read) = self.progress.read.as_mut().filter(|read| read.id == end.id) {
-            // The number is JSON from a header converter, or plain text.
+            // The read has ended once this number of partitions has reached its marker. The number is JSON from a
+            // header converter, or plain text.
             let count = |text| debezium::parse_header(text).or_else(|| str::from_utf8(text).ok()?.parse().ok());
             let partitions = header(record, PARTITIONS_HEADER).and_then(count).unwrap_or(1);
+            // The signal is the id of the request for the read. Texts from the marker are limited, because they become
+            // part of the state that is committed.
             end.signal.truncate(end.signal.floor_char_boundary(MAX_SIGNAL_BYTES));
 
+            // `end.source` has named details about the connector and the source table.
             let member = |wanted: &str| {
                 let found = end.source.iter().find(|(name, value)| name == wanted && value.len() <= MAX_SIGNAL_BYTES);
                 found.map(|(_, value)| value.clone())
@@ -212,7 +223,9 @@ impl Writer {
             read.connector = member("name");
             read.snapshot = member("snapshot");
 
-            // If retention has deleted records, the table stops until it is resumed.
+            // Compaction may explain missing rows only if nothing else can have removed them. `was_resumed` means that
+            // the table has continued after retention deleted records that it had not read, and `lost_below` that a log
+            // was truncated or deleted.
             let has_skipped = self.progress.was_resumed || !self.progress.lost_below.is_empty();
             let is_compacted = self.topic.tombstone_retention_ms.is_some();
             // The connector's count is exact if it cannot have dropped rows on their way to the topic.
@@ -221,9 +234,10 @@ impl Writer {
             read.end = Some((partitions, end.rows, end.signal));
 
             let key_types = &mut self.progress.key_types;
-            // Compaction has removed all rows of the read, so only the next key shows their schema.
+            // If compaction has removed all rows of the read, only the next record's key shows the schema of their
+            // keys.
             key_types.awaits_key_after_read |= read.may_lack_rows && read.rows == 0 && read.ends.is_empty();
-            // Without the cached forms, the next key's schema is checked again.
+            // `key_forms` caches the key schemas that have been checked. Clearing it has the next key checked again.
             if let Some(target) = self.target.as_mut().filter(|_| key_types.awaits_key_after_read) {
                 target.key_forms.clear();
             }
@@ -232,7 +246,8 @@ impl Writer {
             read.ends.entry(partition).or_insert(record.offset);
         }
 
-        // The offsets before the marker may be a gap, in which compaction may have removed a tombstone.
+        // The offsets before the marker may be a gap, in which compaction may have removed a tombstone. `skip_to` notes
+        // such a gap. A `Position` is the next offset and the leader epoch of the record before it.
         self.skip_to(partition, Position(record.offset, None));
         self.progress.positions[partition as usize] = Position(record.offset + 1, record.leader_epoch);
         Ok(())
@@ -265,6 +280,8 @@ impl Writer {
     }
 
     /// Renames columns in the commit that applies a read, so that readers never find the plain name without values.
+    /// A field can have several columns of different types. `promote` gives its plain name, the one without a type
+    /// suffix, to a column that is not in the given set of unused ones.
     pub(super) fn promote_columns(&mut self) {
         let Some(Target { rows, .. }) = &mut self.target else { return };
         match self.progress.read.as_ref().filter(|read| read.has_ended() && read.replaces_rows()) {
@@ -275,7 +292,8 @@ impl Writer {
         }
     }
 
-    /// Only the commit of a read shows that no other rows stay, so the next one removes the columns that it has emptied.
+    /// Removes the empty columns that a column of another type has replaced. Only the commit of a read shows that no
+    /// other rows stay, so this happens in the next commit.
     pub(super) fn remove_replaced_columns(&mut self) {
         // Another engine may have written to them.
         if self.progress.is_edited == Some(true) {

@@ -7,6 +7,10 @@
 //!
 //! Compaction removes a key's records before its tombstone. So a row is stale if its key is no longer in the log, unless
 //! retention or a truncation may have taken its record.
+//!
+//! An `Entry` packs a key's hash, a number and the key's partition into one integer. A `Position` is a partition's next
+//! offset and the leader epoch before it. A *placeholder* is Debezium's stand-in for a large value that a change event
+//! leaves unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -65,8 +69,9 @@ pub(crate) struct LogKeys {
     positions: Vec<Position>,
     /// By partition, the offset from which each row's record was in the scanned log, unless compaction had removed it.
     starts: BTreeMap<i32, i64>,
-    /// As in the progress. These rows may be from another log.
+    /// By partition, the offset below which rows may come from a log that was truncated or deleted.
     lost_below: BTreeMap<i32, i64>,
+    /// No such row has a newer timestamp.
     newest_lost_ms: Option<i64>,
     /// A key may be missing because a record below these offsets has replaced the scanned one. So the table must have
     /// those records first.
@@ -95,15 +100,17 @@ impl From<Row> for Entry {
 }
 
 impl Writer {
-    /// Notes offsets without records. They may be transaction markers, or tombstones that have expired. The topic's keys
-    /// rule the latter out only if they have been watched since the writer last caught up.
+    /// Notes offsets without records. They may be transaction markers, or tombstones that have expired. The topic's
+    /// configs rule the latter out only if they have been watched since the writer last caught up.
     pub(super) fn doubt_gap(&mut self, partition: i32) {
         let mode = self.target.as_ref().map_or(Mode::Append, |target| target.mode);
+        // This mode keeps every record as a row, so there is no delete to miss.
         if mode == Mode::Append {
             return;
         }
         self.recent_gaps.insert(partition);
-        // The settings since then are not all known, so the gap counts, but as an unlikely one.
+        // The process has watched the topic's configs only since `watched_ms`. The earlier ones are unknown, so the gap
+        // counts, but as an unlikely one.
         if self.topic.watched_ms > self.progress.caught_up_ms {
             self.add_gap(partition, false);
         }
@@ -133,7 +140,8 @@ impl Writer {
         }
     }
 
-    /// Notes a gap in the progress, and among the doubts that a running scan does not cover.
+    /// Notes a gap in the progress, and among the doubts that a running scan does not cover. An unlikely gap also
+    /// starts a scan, but rows about which that scan proves nothing are then no sign of a fault.
     fn add_gap(&mut self, partition: i32, is_likely: bool) {
         self.progress.doubts.add_gap(partition, is_likely);
         self.new_doubts.add_gap(partition, is_likely);
@@ -145,6 +153,7 @@ impl Writer {
         let offset = record.offset;
         self.progress.newest_placeholder_ms = self.progress.newest_placeholder_ms.max(Some(record.timestamp_ms));
         if self.progress.compacted_below.get(&partition).is_some_and(|below| offset < *below) {
+            // `differ` records that the table differs from its source, with this cause.
             self.differ(format!(
                 "compaction may have removed events before they were read, so a large value that offset {offset} of \
                  partition {partition} leaves unchanged may be outdated; a new snapshot of the source table repairs the rows"
@@ -250,6 +259,7 @@ impl LogScan {
                 break matches!(value, Ok(Value::Tombstone));
             }
             let id = match value.map(debezium::unwrap) {
+                // Debezium's truncate event is neither a value nor a delete of its key.
                 Ok(Event::Truncate) => return Ok(()),
                 Ok(event) => break matches!(event, Event::Delete | Event::Plain(Value::Tombstone)),
                 Err(id) => id,
@@ -367,16 +377,18 @@ impl LogKeys {
         Ok(stale)
     }
 
-    /// Empties `rows`, and appends the positions of the stale ones.
+    /// Looks up the keys of `rows` in the scan. Empties `rows`, and appends the file positions of the stale ones.
     fn take_stale(&self, rows: &mut Vec<Row>, stale: &mut Vec<u32>, findings: &mut Findings) -> io::Result<()> {
         rows.sort_unstable_by_key(|row| row.entry);
 
-        // For each row, whether its key's last record in its partition has a value.
+        // For each row, whether its key's last record in its partition has a value. `None` if the scan has none.
         let mut has_value = vec![None; rows.len()];
         // Pairs of a row's index and another partition, in which its key's last record is a newer delete.
         let mut newer_deletes = BTreeSet::new();
         let mut found = Vec::new();
-        // The runs are in the order of the log, so a later record of a key overrides an earlier one.
+        // The runs are in the order of the log, so a later record of a key overrides an earlier one. `find` appends a
+        // run's entries that have the key of one of the rows, from any partition. `hash_of` clears all but an entry's
+        // hash.
         for run in &self.runs {
             self.local.find(run, rows, &mut found)?;
             for record in found.drain(..) {
@@ -397,16 +409,20 @@ impl LogKeys {
 
         for (index, row) in rows.drain(..).enumerate() {
             let is_stale = match has_value[index] {
+                // The key has moved to another partition, and was deleted there after this row was written.
                 _ if newer_deletes.range((index, 0)..(index + 1, 0)).next().is_some() => true,
                 // Only a partition with a gap was scanned as a whole, so only there does a missing key prove anything.
                 _ if !self.doubts.gaps.contains(&row.partition) => false,
                 Some(true) => false,
-                // A replica that compacts later can have a tombstone that the writer has not seen.
+                // Only compaction can have removed the row's record, so its key was deleted. The tombstone can still be
+                // there (`Some(false)`), because a replica that compacts later can have one that the writer has not
+                // seen.
                 Some(false) | None if self.had_record_of(&row) => {
                     findings.is_loss_likely = true;
                     true
                 }
-                // Retention or a truncation may have taken the record, so the row stays.
+                // Retention or a truncation may have taken the record, so the row stays. If the commit finds both flags
+                // set, it records that the table may differ from its topic. An unlikely gap alone does not cause that.
                 Some(false) | None => {
                     findings.is_undecided = true;
                     findings.is_loss_likely |= !self.doubts.unlikely_gaps.contains(&row.partition);

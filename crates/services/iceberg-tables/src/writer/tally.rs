@@ -3,6 +3,10 @@
 //!
 //! In a read, a connector sends every row of its source table again. A stale row is one from before the read that the
 //! read lacks. A row is "corrected" if it differs from the one that it replaces.
+//!
+//! An `Entry` packs the hash of a key (`hash_of`) with a number (`number_of`), which for a committed row is its
+//! position in its data file. A span is the part of a column that belongs to one row. A row's `_kafka` column has the
+//! partition, the offset and the headers of the record that it came from.
 
 use std::hash::Hasher;
 
@@ -35,7 +39,9 @@ pub(super) struct Tally<'a> {
     old: Vec<u64>,
     new: Vec<u64>,
     stale: u64,
+    /// A table without a key has exceeded `MAX_KEYLESS_HASHES`, so its rows are not compared.
     is_uncounted: bool,
+    /// Rows stay that are neither the read's, nor stale, nor later ones, such as those of another connector.
     has_other_rows: bool,
 }
 
@@ -49,8 +55,9 @@ impl<'a> Tally<'a> {
         self.read.has_ended()
     }
 
-    /// A key with a change says nothing about the copy, because its old row may have been right until then.
-    /// So it returns whether the key's old and new rows are compared. Without keys, all rows are compared at the end.
+    /// Whether the key's old and new rows are compared. They are not if the key has changed during the read, because
+    /// its old row may have been right until then. Without keys, `sweep` collects all rows for the comparison at the
+    /// end.
     fn is_compared(&self, key: Entry) -> bool {
         !self.read.has_keyless_rows && !self.target.upserts.changed_keys.contains(&hash_of(key))
     }
@@ -63,14 +70,18 @@ impl<'a> Tally<'a> {
         hash_rows(self.target, file, &positions, &mut self.old).await
     }
 
-    /// The positions to delete from a file, beyond those that are `deleted`. There are none before the read's end.
-    /// It counts the stale rows in any case, but returns them only if the read is complete enough to replace rows.
+    /// Counts the stale rows of a committed data file, and returns their positions, for the caller to delete. It skips
+    /// the rows at the sorted positions `deleted`, and does nothing before the read has ended in all partitions.
+    ///
+    /// It returns no positions if retention or a transform may have removed some of the read's own rows
+    /// (`replaces_rows`), because a row that seems stale may then still be in the source table.
     pub(super) async fn sweep(&mut self, file: &DataFile, deleted: &[u32]) -> Result<Vec<u32>> {
         if !self.read.has_ended() {
             return Ok(Vec::new());
         }
         let read = self.read;
         let full = &self.target.rows.schema;
+        // Only these four columns of `_kafka` are read from the file.
         let ids = [KafkaColumn::Partition, KafkaColumn::Offset, KafkaColumn::HeaderKey, KafkaColumn::HeaderValue]
             .map(|column| kafka_field(full, column).id);
         let schema = full.project(|leaf| ids.contains(&leaf.id));
@@ -82,16 +93,20 @@ impl<'a> Tally<'a> {
         let mut has_other_rows = false;
         // The columns 0 to 3 are the partition, the offset, the headers' keys and the headers' values.
         let mut classify = |position: u32, batch: &Batch, spans: &[Span]| {
+            // The row's value in an integer column, or `None` for a null.
             let word = |column: usize| batch.columns[column].words()[spans[column].values.clone()].first().copied();
+            // `ends` has the offset at which the read has ended in each partition.
             let end = word(0).and_then(|partition| read.ends.get(&(partition as i32)));
-            // `None` means that the row has no `_kafka`, or that its partition has no end of the read.
+            // A row after the read's end is newer than the read, and stays. `None` means that the row has no `_kafka`,
+            // or that its partition has no end of the read. Such a row cannot be judged, and stays too.
             let is_later = word(1).zip(end).map(|(offset, end)| offset > *end);
             if is_later == Some(true) || deleted.binary_search(&position).is_ok() {
                 return;
             }
             let texts =
                 |column: usize| spans[column].values.clone().map(move |index| batch.columns[column].bytes_at(index));
-            // Another connector may write the same topic, such as that of another shard.
+            // Another connector may write the same topic, such as that of another shard. The read lacks its rows, but
+            // they are not stale.
             let writer = texts(2).zip(texts(3)).find(|(key, _)| *key == CONNECTOR_HEADER);
             let is_foreign =
                 writer.zip(read.connector.as_ref()).is_some_and(|((_, value), own)| !read::has_text(value, own));
@@ -100,10 +115,11 @@ impl<'a> Tally<'a> {
                 return;
             }
 
-            // Most headers are not worth parsing.
+            // Only a header value that contains the read's id as text is worth parsing.
             let values = texts(3);
             let values = values.filter(|value| value.windows(id_text.len()).any(|window| window == id_text.as_bytes()));
-            // A row without this read's id in a header is from before the read.
+            // `Part` is the header value that marks an event as a row of a read, or as a change after its start. A row
+            // without this read's id there is from before the read.
             match values.filter_map(Part::parse).find(|part| part.id() == Some(read.id)) {
                 None => stale.push(position),
                 Some(Part::Row(_)) if read.has_keyless_rows => fresh.push(position),
@@ -114,6 +130,8 @@ impl<'a> Tally<'a> {
 
         self.has_other_rows |= has_other_rows;
         self.stale += stale.len() as u64;
+        // Without a key, no row of the read replaces an old one, so all earlier rows are stale. `finish` compares the
+        // hashes of both sets to count the rows that have really changed.
         if read.has_keyless_rows {
             self.is_uncounted |= self.old.len() + self.new.len() + stale.len() + fresh.len() > MAX_KEYLESS_HASHES;
             if !self.is_uncounted {
@@ -128,7 +146,8 @@ impl<'a> Tally<'a> {
     pub(super) async fn finish(mut self) -> Result<Counts> {
         let target = self.target;
         let mut positions = vec![Vec::new(); target.pending.len()];
-        // `row_of` leaves out the keys whose last event is a delete.
+        // `flushed` has the events of the pending files, which are written but not committed. `row_of` leaves out the
+        // keys whose last event is a delete. `locate` turns its row number into a file's index and a position there.
         let last_events = by_key(&target.upserts.flushed).filter_map(<[_]>::last);
         for row in last_events.filter(|event| self.is_compared(event.entry)).filter_map(|event| row_of(event.entry)) {
             let (index, position) = target.locate(row);
@@ -198,6 +217,7 @@ async fn visit(
     };
     let mut reader = DataReader::open(&target.files, file, schema).await?;
     let mut spans = Vec::new();
+    // `group` is the range of the positions in one Parquet row group.
     for (index, (group, _)) in reader.groups().into_iter().enumerate() {
         reader.select_group(index);
         let mut position = group.start;

@@ -1,4 +1,5 @@
-//! Fills in the fields for which Debezium has sent a placeholder, from the previous row of the key.
+//! Fills in the fields for which Debezium has sent a placeholder, from the previous row of the key. A placeholder
+//! stands for a large value that an update has left unchanged, and that the database's log therefore omits.
 //!
 //! That row is in the buffer, in a pending file or in the table. The rows are completed while those files are read, so that
 //! many large values are never in memory together.
@@ -21,7 +22,7 @@ use crate::rows::{KAFKA, KafkaColumn, first_of_field, kafka_field};
 pub(super) struct Unchanged {
     /// For each such top-level field, the id of its first column. The value may be in any of its columns.
     pub(super) fields: Vec<i32>,
-    /// The record's value, in case that the previous row is not found.
+    /// The record's value, which is stored with the error if the previous row is not found.
     pub(super) raw: Vec<u8>,
 }
 
@@ -97,7 +98,8 @@ impl Output<'_> {
                     Origin::Stored => stored,
                     Origin::Unknown => None,
                 };
-                // A placeholder never stands for a null. The value did not fit, or came under another name.
+                // A placeholder never stands for a null. If all columns of the field are null in that row, the value
+                // did not fit or came under another name, so it counts as not found.
                 source.filter(|(picked, row)| {
                     let mut own =
                         columns().filter(|(_, id)| **id == field_id).flat_map(|(column, _)| column.columns.clone());
@@ -114,6 +116,7 @@ impl Output<'_> {
                     Some((from, row)) => {
                         self.batch.columns[index].push_row(&from.batch.columns[index], &from.spans[&row][index])
                     }
+                    // The definition and repetition levels 0 are a null.
                     None => self.batch.columns[index].push_levels(0, 0),
                 }
             }
@@ -141,6 +144,7 @@ impl Output<'_> {
     /// Writes the completed rows if they take at least `limit` bytes.
     async fn write_if_full(&mut self, file: &mut NewFiles<'_>, limit: usize) -> Result<()> {
         if self.batch.bytes() >= limit {
+            // `write` returns the positions of the batch's rows in the order in which the files have them.
             let order = file.write(std::mem::replace(&mut self.batch, Batch::of(self.schema))).await?;
             self.completed.order.extend(order.into_iter().map(|index| self.rows[index]));
             self.rows.clear();
@@ -150,8 +154,9 @@ impl Output<'_> {
 }
 
 impl Writer {
-    /// Writes the kept rows that have placeholders. `events` are the sorted
-    /// events of the buffer, and `truncates` has the number of its rows before each partition's last truncate.
+    /// Completes the kept rows of `buffer` that have placeholders, and writes them to `file`. A row `is_kept` if it is
+    /// its key's last event and no truncate follows. `events` are the buffer's events, sorted by key, and `truncates`
+    /// has the number of its rows before each partition's last truncate.
     pub(super) async fn write_unchanged(
         &self,
         buffer: &Batch,
@@ -160,6 +165,7 @@ impl Writer {
         is_kept: &[bool],
         file: &mut NewFiles<'_>,
     ) -> Result<Completed> {
+        // `target` is `None` until the table exists. `upserts.unchanged` has the buffered rows with placeholders.
         let Some(target) = self.target.as_ref().filter(|target| !target.upserts.unchanged.is_empty()) else {
             return Ok(Completed::default());
         };
@@ -174,6 +180,7 @@ impl Writer {
         let root = schema.root();
         let mut output = Output {
             schema,
+            // A field whose type has changed has several columns. The id of the first one identifies the field.
             field_ids: root.children.iter().map(|column| first_of_field(root, column)).collect(),
             buffer: Picked::new(buffer, &rows),
             batch: Batch::of(schema),
@@ -181,16 +188,19 @@ impl Writer {
             completed: Completed::default(),
         };
 
-        // The other previous rows are in files, of which only the row groups with such a row are read.
+        // Previous rows that are not in the buffer are in files, of which only the row groups with such a row are read.
         let stored =
             patches.iter().filter(|(_, patch)| patch.origins.iter().any(|(_, origin)| *origin == Origin::Stored));
         let keys: Vec<Entry> = stored.map(|(key, _)| *key).collect();
-        // The other columns are not read, because a list in them can need much memory in the current schema.
+        // Only the columns of fields with placeholders are read, because a list in another column can need much
+        // memory in the current schema.
         let ids: BTreeSet<i32> = patches.values().flat_map(|patch| &patch.origins).map(|(id, _)| *id).collect();
         let fields = root.children.iter().filter(|column| ids.contains(&first_of_field(root, column)));
         let leaves: BTreeSet<i32> = fields.flat_map(Field::leaves).map(|leaf| leaf.id).collect();
         let needed = schema.project(|leaf| leaves.contains(&leaf.id));
 
+        // `wanted` maps the position of each needed row in the Parquet file `source` to its key. `group` is the range
+        // of a row group's positions, and `first` is the position of the next batch.
         for (source, wanted) in self.stored_rows(target, keys).await? {
             let mut reader = DataReader::open(&target.files, &source, &needed).await?;
             for (index, (group, _)) in reader.groups().into_iter().enumerate() {
@@ -199,6 +209,7 @@ impl Writer {
                 while wanted.range(first..group.end).next().is_some()
                     && let Some(batch) = reader.next().await?
                 {
+                    // `convert` gives the batch all columns of the schema, with nulls in those that were not read.
                     let batch = batch.convert(&needed, schema);
                     let here: Vec<(usize, Entry)> = wanted
                         .range(first..first + batch.rows as u32)
@@ -226,6 +237,8 @@ impl Writer {
     }
 
     /// The files that have the live rows of these sorted keys, each with the key of each position.
+    /// An `Entry` packs a key's hash, a row number and a partition. A key is an `Entry` with only the hash. A pending
+    /// file has been flushed, but not yet committed to the table.
     async fn stored_rows(&self, target: &Target, keys: Vec<Entry>) -> Result<Vec<(DataFile, BTreeMap<u32, Entry>)>> {
         let mut found: Vec<_> = target.pending.iter().map(|file| (file.clone(), BTreeMap::new())).collect();
         let mut committed = Vec::new();
@@ -248,8 +261,11 @@ impl Writer {
             let table = self.lake.catalog.load(&self.table_name).await?.ok_or(Error::Superseded)?;
             // This fails if another writer has changed the table.
             self.check(Some(&table))?;
+            // `live_files` lists the files of the current snapshot. It can also keep one column's upper bounds, which
+            // are not needed here.
             let no_bounded_column = 0;
             let live = table.live_files(no_bounded_column).await?;
+            // This updates the index of keys for those files. The number in each of its entries is the row's position.
             index.follow(&live, target).await?;
             for data in &live.data {
                 let mut rows = index.find(&data.file, &committed)?;

@@ -1,7 +1,8 @@
 //! Stops a table at events in which a connector of an earlier release has guessed which column is which.
 //!
-//! They name the change of the source in their header of column ids. A table accepts one such change: the one that was the
-//! last when it was emptied for a new snapshot, or the one at which it was resumed.
+//! Such events have a `Doubt` in their header of column ids, which names the change of the source table that made the
+//! connector guess. A table accepts one such change: the one that was the last when it was emptied for a new snapshot,
+//! or the one at which it was resumed.
 
 use bytes::Bytes;
 use config::shell_word;
@@ -15,7 +16,7 @@ use crate::values::debezium;
 /// The start of the cause.
 pub(crate) const UNPROVEN: &str =
     "the source has reused or renamed columns, and its connector cannot prove which is which";
-/// Each snapshot has the names.
+/// The limit on the names in a `Doubt`, which are stored with each snapshot of the table.
 const MAX_NAME_BYTES: usize = 1024;
 
 #[derive(Deserialize)]
@@ -76,22 +77,27 @@ fn doubt_of(header: &[u8]) -> Option<Doubt> {
 
 impl Writer {
     /// Fails at an event from before such a change if the table's rows are from after it, and the reverse.
+    /// The error `Need::Stop` asks the caller to run `stop`.
     #[inline]
     pub(super) fn check_proven(&mut self, record: &ConsumerRecord) -> std::result::Result<(), Need> {
+        // `target` is the open table, and is `None` until that exists.
         let Some(target) = self.target.as_mut().filter(|target| target.mode.has_change_events()) else { return Ok(()) };
         let header = debezium::ids_header(record);
-        // The last header is cached with its doubt, because most events repeat it.
+        // `target.doubt` is the pair of the last header and its parsed doubt. Most events repeat the header.
         if target.doubt.0.as_ref() != header {
             target.doubt =
                 (header.map(|header| Bytes::copy_from_slice(header)), header.and_then(|header| doubt_of(header)));
         }
         let doubt = target.doubt.1.as_ref();
+        // The time of a change identifies it. `None`, for no change, compares as earlier than any time.
         let own_us = doubt.map(|doubt| doubt.time_us);
         let known_us = self.progress.unproven.as_ref().map(|known| known.doubt.time_us);
 
-        // This change is newer than the known one. A table without values accepts it if it was emptied, or if only
-        // earlier events may disagree.
+        // The event names a later change than the known one. Only a table without values accepts it, because it has no
+        // rows from before the change: if it was emptied for a new snapshot, or if only earlier events may disagree.
         if let Some(doubt) = doubt.filter(|_| own_us > known_us) {
+            // `emptied_below` has the offsets at which `vltava tables empty` has emptied the table, and `is_blank`
+            // means that no column has values.
             let was_emptied = !self.progress.emptied_below.is_empty();
             let is_accepted = target.rows.is_blank && (was_emptied || doubt.is_replacement);
             let began_ms = is_accepted.then_some(record.timestamp_ms);
@@ -99,7 +105,8 @@ impl Writer {
         }
         let Some(known) = &mut self.progress.unproven else { return Ok(()) };
 
-        // An older event comes from another partition. A tombstone has no header, and no columns.
+        // An event from before the change can still arrive from another partition, and stops a table that began after
+        // the change. A tombstone has no header either, but also no columns that could be wrong.
         let is_older = own_us < known_us && known.began_ms.is_some_and(|began_ms| record.timestamp_ms < began_ms);
         if is_older && record.value.is_some() {
             known.is_accepted = false;

@@ -56,7 +56,7 @@ pub(super) fn row_of(entry: Entry) -> Option<usize> {
 pub(super) struct Findings {
     /// The oldest time of an event that was read after a newer one of its key, too late for a placeholder to get its value.
     pub(super) late_ms: Option<i64>,
-    /// The rows that a reconciliation has removed.
+    /// The rows that a reconciliation has removed. That is a comparison of the table with a new scan of the log.
     pub(super) stale_rows: usize,
     /// Whether it has kept rows about which the log says nothing.
     pub(super) is_undecided: bool,
@@ -135,8 +135,9 @@ impl Upserts {
         self.keyless_change.take()
     }
 
-    /// Returns false if the record's row has an error.
-    /// Applies one event to the buffer, and notes its key. A delete or a truncate has no row, and returns true.
+    /// Applies one event to the buffer, and notes its key. Returns false if the record's row has an error. A delete or
+    /// a truncate has no row, and returns true. `Full` means that the buffer must be flushed before the row can be
+    /// added.
     pub(super) fn append(
         &mut self,
         rows: &mut Rows,
@@ -150,6 +151,8 @@ impl Upserts {
         let time_ms = time_of(record);
         let key = record.key.as_deref().map(|key| self.hasher.hash(mode, partition, key));
 
+        // `Insert` is the row of an insert or a snapshot, `Row` the row after an update, and `Plain` a value that is no
+        // change event.
         match (event, key) {
             (Event::Truncate, _) => {
                 self.buffered_truncates.insert(partition, row);
@@ -181,8 +184,9 @@ impl Upserts {
                 self.keyless_change = Some(KEYLESS_DELETE);
                 Ok(true)
             }
-            // It follows such a delete.
+            // This is the tombstone that follows a delete without a key.
             (Event::Plain(Value::Tombstone), None) if mode.has_change_events() => Ok(true),
+            // The row is added with the error `NO_KEY`. Only a decoded row is also reported as an update without a key.
             (Event::Row(value @ (Value::Json(..) | Value::Typed(..))), None) => {
                 let is_exact = rows.append_with(record, &value, Some(NO_KEY))?;
                 self.keyless_change = Some(KEYLESS_UPDATE);
@@ -232,6 +236,7 @@ impl Writer {
             kept.extend(&batch, |row| is_kept[row]);
             batch = kept;
         }
+        // `write` returns the positions of the batch's rows in the order in which the files have them.
         order.extend(new_files.write(batch).await?.into_iter().map(|index| others[index]));
         let files = new_files.finish().await?;
 
@@ -264,8 +269,9 @@ impl Writer {
                 target.upserts.flushed.push(KeyEvent { entry, ..*event });
             }
         }
-        // This merges the two sorted parts.
+        // The stable sort merges the two sorted parts, and keeps the events of a key in the order of their flushes.
         target.upserts.flushed.sort_by_key(KeyEvent::hash);
+        // `put_in_order` returns the oldest time of an event that was read after a newer one of its key.
         target.upserts.late_ms = earliest(target.upserts.late_ms, put_in_order(&mut target.upserts.flushed));
         Ok(())
     }
@@ -283,12 +289,15 @@ impl Target {
         unreachable!("each flushed entry has its row in a pending file")
     }
 
-    /// The pending files, and the deletes of all rows that they or the pending deletes replace.
+    /// Returns the files that a commit adds to the table and removes from it: the pending data files, which are
+    /// uploaded but not committed, and delete files for all rows that the flushed events replace, delete or truncate.
     ///
-    /// A data file has at most one delete file, which is replaced as it grows. One without a live row leaves the table.
+    /// A data file has at most one delete file, which is replaced as it grows. A data file whose rows are all deleted
+    /// leaves the table, or is never added.
     ///
-    /// With `log`, it also deletes the rows of keys that the log shows to be deleted, and at the end of a `read` those that
-    /// it lacks. `live` has the timestamps' bounds.
+    /// `live` has the table's committed files, with the bounds of their timestamps, and `index` has their keys. `log`
+    /// has the keys from a new scan of the topic, if the writer may have missed deletes. The rows of keys that it shows
+    /// to be deleted are then deleted too. So are, at the end of a `read`, the earlier rows that it lacks.
     pub(super) async fn with_deletes<'a>(
         &self,
         live: &'a LiveFiles,
@@ -296,6 +305,7 @@ impl Target {
         log: Option<&LogKeys>,
         read: Option<&Read>,
     ) -> Result<(Change<'a>, Findings)> {
+        // The index adds the keys of new data files, and forgets those of the files that are gone.
         index.follow(live, self).await?;
         let mut change = Change::default();
         let flushed = &self.upserts.flushed;
@@ -304,11 +314,12 @@ impl Target {
         let mut outdated = BTreeSet::new();
         let mut tally = read.map(|read| Tally::new(read, self));
 
-        // First the committed files: `found` has the rows of the touched keys, and `positions` collects all rows to
-        // delete.
+        // First the committed files: `found` has the rows whose keys have flushed events, each with its position as its
+        // number (`number_of`). `positions` collects all rows to delete.
         for data in &live.data {
             let mut found = index.find(&data.file, flushed)?;
             let mut positions = self.truncated_rows(&data.file, None).await?;
+            // The scan matters only for a file that may have rows whose deletes were missed.
             let log = log.filter(|log| log.concerns(data));
             if found.is_empty()
                 && positions.is_empty()
@@ -334,8 +345,8 @@ impl Target {
             outdated.extend(self.newer_rows(data, &found, &mut findings).await?);
             positions.extend(found.iter().filter(|row| !outdated.contains(&hash_of(**row))).map(|row| number_of(*row)));
             positions.sort_unstable();
-            // The tally compares a read's rows with those that they replace. At its end, it finds the rows that the
-            // read lacks.
+            // The tally compares a read's rows with those that they replace, for the counts in `findings`. Once the
+            // read has ended, `sweep` returns the positions of the earlier rows that it lacks.
             if let Some(tally) = &mut tally {
                 tally.add_replaced(&data.file, &found).await?;
                 positions.extend(tally.sweep(&data.file, &positions).await?);
@@ -412,6 +423,7 @@ impl Target {
             && let Some(batch) = reader.next().await?
         {
             let column = &batch.columns[0];
+            // Each span is one row. Its `values` are a range of the column's integers, which is empty for a null.
             for span in column.spans() {
                 if let Some(row) = contested.remove(&position) {
                     let time_ms = column.words()[span.values].first().map_or(NO_TIME_MS, |micros| micros / 1000);

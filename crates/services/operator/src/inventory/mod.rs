@@ -171,13 +171,15 @@ impl Inventory {
             Event::Listed(resources) => self.replace(kind, resources, now),
             Event::Changed(resource) => self.insert(resource, true, now),
             Event::Deleted(resource) => self.delete(resource, now),
-            // The definition may have been deleted, and the resources with it. Only a topic's removal destroys records.
+            // The watch has ended early, so the definition may have been deleted, and the resources with it. Only a
+            // topic's removal destroys records.
             Event::Interrupted if kind == Kind::Topic => self.cancel_removals(kind, now),
             Event::Interrupted => {}
-            // Without a listing, the kind gets no tasks, sweeps or removals.
+            // The listing has failed. Without one, the kind gets no tasks, sweeps or removals.
             Event::Unavailable => {
                 self.listed.remove(&kind);
             }
+            // The definition does not exist.
             Event::Undefined => {
                 self.listed.remove(&kind);
                 self.cancel_removals(kind, now);
@@ -213,7 +215,8 @@ impl Inventory {
             }
         }
 
-        // Resources that were created again have no status. Others may still be on their way back.
+        // `was_applied` comes from the status, which a resource that was created again lacks. If no resource has one,
+        // all were gone, and more may still be on their way back.
         if kind != Kind::Topic && !resources.iter().any(|resource| resource.was_applied) {
             self.emptied.insert(kind);
         }
@@ -241,18 +244,21 @@ impl Inventory {
             }
             let object = (resource.kind, resource.object.clone());
             entry.resource = resource;
-            // The rank decides which of several resources manages a topic, so another one may be the manager.
+            // Of several resources for one topic, the one with the lowest rank manages it. The rank depends on whether
+            // a resource is managed, on its status and on its age. After a change, each needs a task to learn its role.
             if is_reranked && self.claims.get(&object).is_some_and(|names| names.len() > 1) {
                 self.wake_claimants(&object, now);
             }
             return;
         }
 
-        // The resource is new, or names another object than before.
+        // The resource is new, or names another object than before. The other resources of both objects become due,
+        // because their manager may change.
         self.forget(&key, now);
         let object = (resource.kind, resource.object.clone());
         self.wake_claimants(&object, now);
-        // The sweep clears the record of the deletion, even if the new resource is paused or invalid.
+        // The object has a resource again, which cancels its removal. If the worker has already recorded the deletion,
+        // the sweep clears that record, even if the new resource is paused or invalid.
         self.unrecorded.remove(&object);
         // `|` evaluates both sides, so that the object leaves both sets.
         if self.removals.remove(&object).is_some() | self.doubted.remove(&object) {

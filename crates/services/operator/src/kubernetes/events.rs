@@ -11,12 +11,14 @@ const MAX_MESSAGE_BYTES: usize = 1024;
 const COMPONENT: &str = "vltava-operator";
 
 impl Api {
-    /// Creates an Event. A failure does not matter, because the status and the log have the same information.
-    /// `resource` is the JSON of the resource that the Event is about.
+    /// Creates an Event. A failure does not matter, because the resource's status and the operator's log have the same
+    /// information. `resource` is the JSON of the resource that the Event is about, and `reason` is a short identifier
+    /// of what has happened.
     pub(crate) async fn report(&self, resource: &Value, is_warning: bool, reason: &str, message: &str) {
         let metadata = &resource["metadata"];
         // The precision 0 prints whole seconds.
         let now = format!("{:.0}", crate::now());
+        // The API server appends a unique suffix to `generateName`. So each report is a new Event, with a count of 1.
         let event = json!({
             "apiVersion": "v1",
             "kind": "Event",

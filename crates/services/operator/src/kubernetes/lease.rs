@@ -29,7 +29,7 @@ pub(crate) struct Lease<'a> {
     pub(crate) uid: String,
     /// The last `spec` that was read, and since when it has been the same. Each renewal changes it.
     observed: (Value, Instant),
-    /// The last log line, which is not repeated.
+    /// The error or the holder that was logged last, so that it is not logged again.
     reported: String,
 }
 
@@ -119,7 +119,10 @@ impl<'a> Lease<'a> {
     async fn update(&mut self) -> Result<bool, Error> {
         let new =
             || json!({ "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": { "name": self.name } });
+        // `find` returns `None` if the Lease does not exist.
         let mut lease = self.api.find(&self.url()).await?.unwrap_or_else(new);
+        // The expiry counts from when this replica first saw this `spec`, and not from `renewTime`, which is by the
+        // holder's clock.
         if lease["spec"] != self.observed.0 {
             self.observed = (lease["spec"].clone(), Instant::now());
         }
@@ -139,8 +142,8 @@ impl<'a> Lease<'a> {
             // A Lease's times have microseconds.
             "renewTime": format!("{:.6}", crate::now()),
         });
-        // The resource version makes this a compare-and-set. PUT also creates a Lease, and unlike POST a Role can
-        // limit it to one name.
+        // `lease` still has the resource version that was read, so the PUT fails with 409 if another replica has
+        // written since. PUT also creates a missing Lease, and unlike POST an RBAC Role can limit it to one name.
         let stored = self.api.write(Method::PUT, &self.url(), &lease).await?;
         text(&stored["metadata"]["uid"]).clone_into(&mut self.uid);
         self.reported.clear();

@@ -94,20 +94,24 @@ impl Api {
                 // would name Kafka's `ssl.*` keys, which the operator does not have.
                 tls::store::roots_of_pem(&read(file)?).map_err(|error| format!("{}: {error}", file.display()))?;
                 let location = file.to_string_lossy();
+                // The closure supplies the values of Kafka's `ssl.*` keys, in which the `tls` crate takes its
+                // configuration.
                 let keys = tls::ReloadingKeys::new(|key| match key {
                     "ssl.truststore.location" => Some(&*location),
                     "ssl.truststore.type" => Some("PEM"),
                     _ => None,
                 });
-                // With a trust store, the last argument need not supply default roots.
+                // `Choice::all` enables all supported TLS versions and cipher suites. The last argument would supply
+                // the default root certificates, which the trust store replaces.
                 Some(keys.client_config(&OsFiles, tls::Choice::all(), || None)?)
             }
             None if server.url.starts_with("https:") => {
-                // No `ssl.*` key is set, so the system's roots apply.
+                // No `ssl.*` key is set, so the system's roots apply. If it has none, the client trusts no server.
                 let roots = http_client::system_roots();
                 let keys = tls::ReloadingKeys::new(|_| None);
                 roots.map(|roots| keys.client_config(&OsFiles, tls::Choice::all(), || Some(roots))).transpose()?
             }
+            // A plain `http:` URL needs no TLS.
             None => None,
         };
         let client = http_client::Builder::new(tls).connect_timeout(CONNECT_TIMEOUT).build();

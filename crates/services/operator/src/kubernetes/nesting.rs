@@ -5,10 +5,10 @@ use data::json::Nesting;
 use serde_json::Value;
 
 const MAX_DEPTH: usize = 64;
-/// The JSON string that stands for an array or an object below that depth.
+/// The JSON string that stands for an array or an object that is nested more deeply.
 const MARKER: &str = r#""\u0000nested too deeply""#;
 
-/// Replaces each array and object below [`MAX_DEPTH`] with a marker.
+/// Replaces each array and object that is nested in [`MAX_DEPTH`] others with a marker.
 pub(super) fn truncate(json: &[u8]) -> Vec<u8> {
     let mut kept = Vec::with_capacity(json.len());
     // It counts the open arrays and objects, and ignores brackets in strings.

@@ -69,8 +69,8 @@ impl<'a> Collection<'a> {
         Ok(items.first().map(|item| item["metadata"]["labels"][CLUSTER_LABEL] == self.cluster))
     }
 
-    /// The objects of the resources that no operator has applied, whatever their labels. Such a resource may be a
-    /// renamed one with a misspelt label.
+    /// The names of the topics, users or connectors of the resources that no operator has applied, whatever their
+    /// labels. Such a resource may be a renamed one with a misspelt label.
     pub(crate) async fn waiting(&self) -> Result<Vec<String>, Error> {
         // The empty selector matches all labels.
         let (resources, _) = self.list("").await?;
@@ -91,7 +91,7 @@ impl<'a> Collection<'a> {
     }
 
     /// Whether the first page of the kind's resources, whatever their labels, has one with a lower version or with this
-    /// uid. Deleting a definition deletes all of them, so the present definition is at least as old.
+    /// uid. Deleting a CustomResourceDefinition deletes all its resources, so such a one proves that it has survived.
     pub(crate) async fn has_older_resource(&self, version: u64, uid: Option<&str>) -> Result<bool, Error> {
         let list = self.api.get(&self.query(&[("limit", PAGE_SIZE)])).await?;
         let mut items = list["items"].as_array().ok_or_else(not_a_list)?.iter();
@@ -162,12 +162,14 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// Continues each watch where the previous one ended. Returns when a new listing is needed.
+    /// Reports the changes after the resource version `version`, with one watch request after another, each from where
+    /// the last one ended. Returns if the server rejects a watch, so that the caller lists the resources again.
     async fn watch_from(&self, mut version: String, backoff: &mut Backoff, report: &dyn Fn(Kind, Event)) {
         loop {
             let started = Instant::now();
             let result = self.watch(&mut version, WATCH_SECONDS, report).await;
-            // The server has ended the watch before its timeout, with one second of tolerance.
+            // The watch has ended before its timeout, with one second of tolerance. The definition may have been
+            // deleted with all its resources, so the receiver cancels the pending removals of topics.
             if started.elapsed().as_secs() + 1 < WATCH_SECONDS {
                 report(self.kind, Event::Interrupted);
             }
@@ -182,7 +184,9 @@ impl<'a> Collection<'a> {
                 Err(error) if error.status == Some(410) => return debug!("listing again: {error}"),
                 Err(error) => {
                     warn!("cannot watch {}: {error}", plural(self.kind));
-                    // After a lost connection the watch continues, so that no deletion is missed.
+                    // An error without an HTTP status is a lost connection or an unreadable event. The watch then
+                    // continues from `version`, because a new listing would have no events for the deletions in
+                    // between.
                     if error.status.is_some() {
                         return;
                     }

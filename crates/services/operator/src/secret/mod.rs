@@ -180,7 +180,8 @@ impl<'a> UserSecret<'a> {
         }
     }
 
-    /// Gives the Secret the resource's labels, its template and its owner reference.
+    /// Gives the Secret its labels, annotations and owner reference. `resource` is the user's `KafkaUser` object, and
+    /// `user` its parsed form, which has the labels and annotations that the resource's template sets for the Secret.
     pub(crate) fn ensure_metadata(&mut self, user: &User, resource: &Value) {
         if self.is_foreign {
             return;
@@ -190,7 +191,7 @@ impl<'a> UserSecret<'a> {
         let copied_earlier: Value =
             serde_json::from_str(text(&metadata["annotations"][COPIED_KEYS])).unwrap_or_default();
 
-        // The keys that were copied last time go first, so that one which the resource has lost disappears.
+        // The keys that were copied last time are removed first, so that one which the resource has lost disappears.
         let mut copied = Map::new();
         let annotations = user.secret_annotations.iter().map(|(key, value)| (key.clone(), json!(value))).collect();
         for (section, wanted) in [("labels", labels_of(user, resource)), ("annotations", annotations)] {
@@ -216,7 +217,8 @@ impl<'a> UserSecret<'a> {
             metadata["ownerReferences"] = owners.into();
         }
 
-        // Strimzi's user operator may still run, and would remove an annotation that is the only change.
+        // `COPIED_KEYS` is not added if that would be the only change. Strimzi's user operator may still run, and would
+        // remove the annotation again.
         if self.secret != before || !copied_earlier.is_null() {
             self.secret["metadata"]["annotations"][COPIED_KEYS] = Value::from(copied).to_string().into();
         }

@@ -75,6 +75,7 @@ impl Worker<'_> {
             inventory.set_failed(resource, has_failed);
             inventory.finish(resource, item.next, Instant::now());
         }
+        // This wakes the workers, because the inventory has changed.
         self.term.notify();
     }
 
@@ -100,7 +101,7 @@ impl Worker<'_> {
         }
 
         // `accept` only records the ownership. The Secrets come next, so that Kafka never has a password that no Secret
-        // has.
+        // has. `Log` logs the warnings of the execution.
         self.cluster.accept(&mut plan, &Log).await;
         for item in items {
             write_secret(item, &mut plan, secrets, self.cluster).await;
@@ -124,12 +125,15 @@ impl Worker<'_> {
         Ok(None)
     }
 
-    /// Fills in the outcome of a resource that was in the plan.
+    /// Fills in the outcome of a resource from `result`, which is that of `execute`. Does nothing for a resource
+    /// without a document, which was not in the plan. Fails if the whole batch or one of the resource's steps has
+    /// failed.
     async fn conclude(&self, item: &mut Item, result: &Result<Option<Plan>, Problem>) -> Result<(), Failure> {
         let Some(document) = &item.document else { return Ok(()) };
         let plan = result.as_ref().map_err(Failure::of_cluster)?;
         let step_of = |id: &ObjectId| plan.as_ref()?.steps.get(id);
         let objects: Vec<ObjectId> = [document.id.clone()].into_iter().chain(former_principal(item)).collect();
+        // `change_of` describes what a step has changed, if anything. Each change becomes a Kubernetes Event.
         item.outcome.changes = objects.iter().filter_map(|id| change_of(id, step_of(id)?)).collect();
         if let Some(problem) = objects.iter().find_map(|id| step_of(id)?.problem.as_ref()) {
             return Err(Failure::of_cluster(problem));
@@ -142,12 +146,16 @@ impl Worker<'_> {
         let step = step_of(&document.id);
         let outcome = &mut item.outcome;
         let notes = step.map_or(&document.notes, |step| &step.notes);
-        // Some notes describe only this change. The next task shows which notes still apply.
+        // Notes are remarks for the resource's author, and become warnings. If the step has changed the object, its own
+        // notes may describe only that change. `Retry` reconciles again after a backoff instead of at the periodic
+        // resync, which shows the notes that still apply.
         if step.is_some_and(|step| step.differs() && step.notes != document.notes) {
             item.next = Next::Retry;
         }
         outcome.warnings.extend(notes.iter().cloned());
+        // `left_alone` says why the object is not made equal to its document, which is not a failure.
         outcome.left_alone = step.and_then(|step| step.left_alone.clone());
+        // `set` writes a field of the resource's status, and removes it for `None`.
         match &document.spec {
             Spec::Topic(_) => {
                 outcome.set("topicName", document.id.name.as_str());
@@ -155,7 +163,8 @@ impl Worker<'_> {
             }
             Spec::User(_) => outcome.set("username", document.id.name.strip_prefix("User:")),
             Spec::Connector(connector) => {
-                // A task can fail at any time, and most often soon after a change.
+                // A connector's task can fail at any time, and most often soon after a change, so it is checked again
+                // soon.
                 item.next = Next::Retry;
                 let connect = self.cluster.connect.as_ref().expect("connectors are watched only with a Connect URL");
                 // This adds the connector's state to the status, and restarts a failed one if `autoRestart` allows
@@ -176,7 +185,7 @@ impl Worker<'_> {
         }
         let status = item.outcome.status(resource.kind, &item.json, crate::now());
         // The known status can lack the operator's last update, if that was a moment ago. Then an equal status is
-        // written anyway.
+        // written anyway. `is_changed` is false for a resync and a retry.
         let may_be_stale = item.task.is_changed || self.lane == Lane::Moves;
         let has_outcome = resource.state != State::Deleting && item.next != Next::Again;
         if !has_outcome || (status == item.json["status"] && !may_be_stale) {

@@ -69,17 +69,21 @@ impl fmt::Display for Evidence {
 }
 
 impl Worker<'_> {
-    /// Why the object stays, or `None` if it is to be removed. The watch may be behind, so this asks the API server.
-    /// `waiting` has the topics of the resources that no operator has applied.
+    /// Why the object, which is a topic, a user or a connector, stays although its Kubernetes resource seemed deleted.
+    /// `None` if the removal may proceed. The watch may be behind, so this asks the API server. `waiting` has the
+    /// topics of the resources that no operator has applied, or the error of listing them, which fails only the check
+    /// of a topic.
     pub(super) async fn reason_to_keep(
         &self,
         removal: &Removal,
         waiting: Result<&[String], &Error>,
     ) -> Result<Option<&'static str>, Error> {
-        // A release ends only the ownership, so it needs no evidence.
+        // A release keeps the object and ends only the operator's ownership of it, so it needs no evidence.
         if removal.is_release {
             return Ok(None);
         }
+        // `term` is the state of this operator's period as the Lease's holder. `collection` accesses the resources of
+        // one kind.
         let collection = self.term.collection(removal.kind);
         // `is_selected` returns whether the resource has the cluster's label, or `None` if it does not exist.
         // A watch reports a lost label as a deletion.
@@ -91,12 +95,13 @@ impl Worker<'_> {
             }
             _ => {}
         }
+        // A resource that has not been applied may be the renamed one, with a misspelt label.
         if removal.kind == Kind::Topic && waiting.map_err(Error::clone)?.contains(&removal.object) {
             return Ok(Some("another resource names it; check that resource's label strimzi.io/cluster"));
         }
 
         // The namespace and the definition are checked first for a deletion in progress, and then for a finished one,
-        // so that none ends unnoticed in between.
+        // so that none ends unnoticed in between. `check_namespace` fails while the namespace is being deleted.
         self.term.api.check_namespace().await?;
         if !collection.is_defined().await? {
             return Ok(Some("the definition of its resource is being deleted"));
@@ -106,17 +111,19 @@ impl Worker<'_> {
             return Ok(Some("its namespace may have been deleted"));
         }
 
-        // Without a version, a sweep has found the resource missing and no watch has seen the deletion. That suffices
-        // for a user or a connector, but never for a topic.
+        // Without a resource version, no watch has seen the deletion, and the operator has only found the resource
+        // missing. That suffices to remove a user or a connector, but never a topic.
         let Some(version) = removal.version else {
             return Ok((removal.kind == Kind::Topic).then_some("its deletion has no resource version"));
         };
-        // A resource from before the deletion proves that the definition has survived.
+        // Deleting the definition deletes all its resources. So one with a lower version, or with the witness's uid,
+        // proves that the definition has survived.
         if collection.has_older_resource(version, removal.witness.as_deref()).await? {
             return Ok(None);
         }
-        // The weaker proof is that the API server can still watch from the deletion's version. It does not count after
-        // a watch has ended early.
+        // The weaker proof is that the API server can still watch from the deletion's version, which it cannot after a
+        // new definition. It does not count after a watch has ended early, because deleting the definition has that
+        // effect too.
         let is_same_definition = !removal.is_doubted && collection.remembers(version).await?;
         Ok((!is_same_definition).then_some("the definition of its resource may have been deleted"))
     }

@@ -1,7 +1,11 @@
 //! The loop of one lane: it takes due work from the inventory, and sleeps when there is none.
 //!
-//! A lane is a class of work with its own worker. A task applies one resource. A sweep looks for owned topics, users
-//! and connectors that have no resource, and a removal deletes or releases one of them.
+//! A *resource* is a Kubernetes resource that describes an *object* in Kafka: a topic, a user or a connector. The
+//! *inventory* has the resources and the work that is due for them. Only the operator's replica that holds the
+//! Kubernetes Lease works.
+//!
+//! A *lane* is a class of work with its own worker. A *task* applies one resource. A *sweep* looks for owned objects
+//! that have no resource, and a *removal* deletes or releases one of them.
 
 mod batch;
 mod evidence;
@@ -34,10 +38,13 @@ impl<'a> Worker<'a> {
         let inventory = &self.term.inventory;
         loop {
             if self.lane == Lane::Deletions {
+                // This notes the deleted resources in the cluster's ownership records, so that the next holder of the
+                // Lease can finish their removal.
                 self.record_deletions().await;
             }
-            // These kinds have lost all applied resources. Their objects must be recorded as orphaned before a task
-            // writes a status, which would hide that loss.
+            // These kinds have lost all their applied resources, which may yet return in stages. The sweep records
+            // their objects as orphaned, so that no later sweep removes them. It must precede the tasks, because a
+            // resource counts as applied once a task has written its status, which would hide the loss.
             let emptied = inventory.borrow().emptied_kinds(self.lane);
             for kind in emptied {
                 self.sweep(kind).await;

@@ -3,6 +3,9 @@
 //! An object is a topic, a user's principal or a connector. Its claim is the operator's ownership record in the
 //! cluster. The claim's `Presence` says whether the resource exists (`Declared`), is gone while the object stays
 //! (`Orphaned`), or was seen being deleted (`Deleted`, with the evidence as text).
+//!
+//! The term is the state that the watches and the workers share while this replica holds the Lease. Its inventory
+//! tracks the resources and the pending removals.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,10 +37,13 @@ impl Worker<'_> {
         {
             // Without its resource version, a deletion could not be confirmed later.
             let Some(version) = removal.version else { continue };
-            // A resource that has only lost its label still exists.
+            // A resource that has only lost its label still exists. `is_selected` returns `None` for a missing one.
             if matches!(self.term.collection(removal.kind).is_selected(&removal.resource).await, Ok(Some(_))) {
                 continue;
             }
+            // `is_doubted` says that the watch has ended early since, as it does when the resource definition is
+            // deleted. `witness` is the uid of another resource of the kind. While that exists, the definition is the
+            // same.
             let evidence = Evidence {
                 lease_uid: self.term.lease_uid.clone(),
                 version,
@@ -53,6 +59,7 @@ impl Worker<'_> {
         // After a failure, the inventory returns the same deletions again.
         if self.set_presence(objects).await {
             self.term.inventory.borrow_mut().end_recording(&deletions, Instant::now());
+            // This wakes the workers.
             self.term.notify();
         }
     }
@@ -127,6 +134,7 @@ impl Worker<'_> {
                 let has_both =
                     objects_of(id.kind, name_of(id)).iter().any(|other| other != id && owned.contains_key(other));
                 let is_kept = has_both && claim.transfer.is_some() && claim.presence == Presence::Orphaned;
+                // `is_orphaned` is true for both `Orphaned` and `Deleted`.
                 if claim.is_orphaned() && !is_kept {
                     declared.push((id.clone(), Presence::Declared));
                 }
@@ -209,14 +217,15 @@ impl Worker<'_> {
         }
     }
 
-    /// Returns the removals that may be executed now, and ends those whose objects stay.
+    /// Returns those of the due removals that the API server confirms. For an object that must stay, it ends the
+    /// removal: the inventory forgets it.
     async fn confirmed(&mut self, due: Vec<Removal>) -> Vec<Removal> {
         // `waiting` has the topics of the resources that no operator has applied, whatever their labels. Such a topic
-        // must not be deleted.
+        // must not be deleted, because the resource may be a renamed one with a misspelt label.
         let deletes_topics = self.term.settings.delete_topics && due.iter().any(|removal| removal.kind == Kind::Topic);
         let waiting = if deletes_topics { self.term.collection(Kind::Topic).waiting().await } else { Ok(Vec::new()) };
 
-        // Each check is a few requests, and one of them can wait for a second.
+        // `reason_to_keep` makes a few requests to the API server, one of which can wait for a second.
         let mut reasons = Vec::new();
         for chunk in due.chunks(CONCURRENT_CHECKS) {
             reasons
@@ -231,8 +240,9 @@ impl Worker<'_> {
                 Ok(None) => confirmed.push(removal),
                 Ok(Some(reason)) => {
                     info!("{title} is kept: {reason}");
-                    // A user or a connector whose resource still exists is not recorded as orphaned, so that it is
-                    // removed when the resource goes. A topic's removal can end before it is recorded, because no sweep
+                    // `EXISTS` and `UNLABELLED` mean that the resource still exists, with or without the cluster's
+                    // label. Its user or connector is then not recorded as orphaned, so that it is removed when the
+                    // resource goes. A topic's removal can end before it is recorded as orphaned, because no sweep
                     // deletes a topic.
                     let has_resource = removal.kind != Kind::Topic && [EXISTS, UNLABELLED].contains(&reason);
                     if removal.kind == Kind::Topic || has_resource {

@@ -89,7 +89,8 @@ pub(super) async fn forward(call: &Call, key: &Key) -> Result<Response> {
     send(call, key, peer).await?.ok_or_else(not_found)
 }
 
-/// Sends the request to a peer, and copies its response. `None` if the peer is gone or does not have the instance.
+/// Sends the request to a peer in the name of its caller (`call.who`), and copies the response. `key` names the
+/// instance. `None` if the peer is unreachable, does not respond in time, or does not have the instance.
 async fn send(call: &Call, key: &Key, peer: Peer) -> Result<Option<Response>> {
     let path = call.parts.uri.path_and_query().map_or("/", |path| path.as_str());
     let mut request = call.shared.request_to(&peer, &call.who, call.parts.method.clone(), path)?;
@@ -98,7 +99,8 @@ async fn send(call: &Call, key: &Key, peer: Peer) -> Result<Option<Response>> {
             request = request.header(name, value);
         }
     }
-    // A read's response passes through this proxy's memory, so it must fit this proxy's budget too.
+    // A read's response passes through this proxy's memory, so it must fit this proxy's budget too. `check` fails
+    // with 429 if there is no memory for a large response.
     if call.parts.method == Method::GET {
         call.shared.budget.check()?;
         request = request.header(PAGE_BYTES, call.shared.budget.page_bytes());
@@ -108,18 +110,20 @@ async fn send(call: &Call, key: &Key, peer: Peer) -> Result<Option<Response>> {
         return Ok(None);
     };
 
-    // The response is charged by its announced length while it arrives.
+    // The response counts against this proxy's memory budget with its announced length, even while it arrives.
     let mut charge = call.shared.budget.reader_charge();
     charge.set(received.content_length().unwrap_or(0).min(call.shared.config.memory_bytes as u64) as usize);
     let body = http_client::read_body(&mut received, call.shared.config.memory_bytes).await;
     let body = body.map_err(|error| Code::Retriable.with(format_args!("the instance's proxy has failed: {error}")))?;
 
+    // Only the error `NoInstance` means that the peer lacks the instance. Any other 404 goes to the caller.
     let code = || serde_json::from_slice::<serde_json::Value>(&body).ok()?["error_code"].as_u64();
     if received.status() == StatusCode::NOT_FOUND && code() == Some(Code::NoInstance as u64) {
         return Ok(None);
     }
 
     call.shared.monitor.counters.forwarded.add(1);
+    // `hold` keeps the body charged until the server has written it.
     let mut response = Response::new(charge.hold(body).into());
     *response.status_mut() = received.status();
     for name in [header::CONTENT_TYPE, header::CACHE_CONTROL, header::RETRY_AFTER, HeaderName::from_static(CURSOR)] {
@@ -137,6 +141,7 @@ async fn send(call: &Call, key: &Key, peer: Peer) -> Result<Option<Response>> {
         response.extensions_mut().insert(delivery.tracker());
         let path = format!("{}?read={cursor}", internal_path(key));
         let report = report(call.shared.clone(), call.who.clone(), peer, path, delivery);
+        // `ended` is cancelled when the proxy aborts its tasks.
         tokio::spawn(call.shared.ended.clone().run_until_cancelled_owned(Box::pin(report)));
     }
     Ok(Some(response))

@@ -54,11 +54,13 @@ impl Progress {
 }
 
 impl Ledger {
-    /// Moves the first records of the buffer into the last response.
+    /// Removes the first `count` records from the buffer, because a response has them. They become unconfirmed, and
+    /// advance their partitions' `progress`.
     pub(super) fn hand_out(&mut self, count: usize) {
         let mut records = self.buffer.drain(..count).peekable();
         while let Some(record) = records.next() {
-            // Only the last record of a run in one partition matters, so the others need no lookup.
+            // Consecutive records of one partition with rising offsets share one lookup. Only the first and the last
+            // one matter.
             let first_record = (record.offset, record.timestamp_ms);
             let mut next = record.offset + 1;
             while let Some(later) = records.next_if(|later| later.partition == record.partition && later.offset >= next)
@@ -66,6 +68,7 @@ impl Ledger {
                 next = later.offset + 1;
             }
             let start = Progress { first: first_record, next, committed: None, is_lost: false };
+            // An existing entry keeps its first record and its commit, and only `next` moves.
             self.progress.entry(record.partition.clone()).or_insert(start).next = next;
 
             // Offsets start again after a truncation, and in a recreated topic, so a later record can have the lowest

@@ -102,7 +102,7 @@ fn not_found() -> Error {
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Creation {
-    /// An older name, which takes precedence.
+    /// The older key for the name. It takes precedence over `name`.
     id: Option<Loose<String>>,
     name: Option<Loose<String>>,
     format: Option<String>,
@@ -148,6 +148,8 @@ impl Creation {
 pub(crate) async fn create(call: Call) -> Result<Response> {
     let shared = &call.shared;
     let group = call.parameter(0);
+    // `require` checks the ACLs only for a caller with a certificate, whose requests reach the brokers under the
+    // proxy's identity. `may` below checks them for any caller.
     call.who.require(Operation::Read, Resource::group(group))?;
 
     let creation: Creation = call.optional_json()?.unwrap_or_default();
@@ -158,8 +160,10 @@ pub(crate) async fn create(call: Call) -> Result<Response> {
     check_name("instance", &key.name)?;
     let format = creation.format.as_deref().map_or(Ok(Format::Binary), Format::parse)?;
 
+    // These clients have the caller's credentials if the brokers can check them, and otherwise the proxy's.
     let clients = call.clients()?;
-    // A caller without access must not use up the instances. The brokers decide, because they may know more super users.
+    // A caller without access must not use up the instances. If the proxy's copy of the ACLs denies it, the brokers
+    // decide, because they may know more super users.
     if !call.who.caller.may(Operation::Read, Resource::group(group)) {
         // The lookup is only a probe, for a partition that need not exist. It fails if the brokers deny access to the
         // group.
@@ -168,6 +172,7 @@ pub(crate) async fn create(call: Call) -> Result<Response> {
 
     let mut config = clients.consumer(&call.who).in_group(group);
     creation.apply(&mut config)?;
+    // The printer writes the consumed records as JSON, in the instance's format.
     let printer =
         Printer { has_headers: creation.headers == Some(true), has_timestamp: false, ..clients.printer(format)? };
 
@@ -218,8 +223,9 @@ pub(crate) async fn create(call: Call) -> Result<Response> {
         });
     }
 
-    // Each proxy registers before it asks the others, so two requests for one name cannot both succeed.
-    // The guard closes the instance if this request fails or is cancelled. A random name needs no check.
+    // `locate` asks the peers for the instance. Each proxy registers before it asks, so two requests for one name
+    // cannot both succeed. A random name needs no check. The guard closes the instance if this request fails or is
+    // cancelled.
     let close_on_failure = instance.closing.clone().drop_guard();
     if given_name.is_some() && forward::locate(&call, &key).await?.is_some() {
         return Err(name_taken());
@@ -285,6 +291,7 @@ pub(crate) async fn delete(call: Call) -> Result<Response> {
 /// Serves a read: it confirms the previous response, and returns the next records.
 pub(crate) async fn records(call: Call) -> Result<Response> {
     let instance = own_instance!(call);
+    // The allow and block lists of `api.endpoints.*` name this route by the instance's format.
     call.require_endpoint(instance.format)?;
     let media_type = accepted_type(&call, instance.format)?;
 
@@ -298,6 +305,7 @@ pub(crate) async fn records(call: Call) -> Result<Response> {
         max_bytes: positive("max_bytes")?
             .map_or(usize::MAX, |bytes| bytes as usize)
             .min(call.shared.config.max_read_bytes),
+        // A forwarding proxy states the size of a page that it can hold.
         max_page_bytes: call.header(forward::PAGE_BYTES).and_then(|text| text.parse().ok()).unwrap_or(usize::MAX),
         // The registry must get the caller's newest credentials too.
         schemas: match (instance.format, call.who.authorization()) {

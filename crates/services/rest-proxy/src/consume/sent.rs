@@ -55,14 +55,18 @@ impl Sent {
     /// caller has reset the connection and may have it. The future does not borrow `self`, so no lock is held while it
     /// waits.
     pub(super) fn outcome(&self, arrival: Arrival) -> impl Future<Output = Outcome> + use<> {
+        // If a peer writes the response, this makes it report on its connection.
         self.is_due.cancel();
         let may_be_received = self.may_be_confirmed_by(arrival);
         let delivery = self.delivery.clone();
         let timeout = self.timeout;
         async move {
             match arrival.cursor {
+                // The caller has returned another cursor, or has sent this request before the response existed.
                 _ if !may_be_received => Outcome::Lost,
                 Some(_) => Outcome::Received,
+                // `settle` waits until the response is written and the caller's side has acknowledged it, and counts it
+                // as lost after the timeout.
                 None => delivery.settle(timeout).await,
             }
         }

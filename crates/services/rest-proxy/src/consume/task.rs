@@ -80,6 +80,7 @@ pub(super) struct Read {
 }
 
 pub(super) enum Action {
+    /// The request has named neither topics nor a pattern, and changes nothing.
     Nothing,
     Subscribe(Mode, Arrival),
     Subscription,
@@ -111,7 +112,8 @@ pub(super) struct Page {
     pub(super) body: Bytes,
     /// The cursor of a response with records.
     pub(super) cursor: Option<u64>,
-    /// Present if this proxy writes the records to a caller that uses no cursors.
+    /// Makes the HTTP server report whether the response was delivered. It is present if this proxy writes the records
+    /// to a caller that uses no cursors.
     pub(super) tracker: Option<Tracker>,
 }
 
@@ -123,7 +125,8 @@ pub(super) struct Task {
     ledger: Arc<Mutex<Ledger>>,
     last_response: LastResponse,
     deletion: Arc<Mutex<Deletion>>,
-    /// Of the last response with records. It starts at a random number, so that another instance's cursor confirms nothing.
+    /// The cursor of the last response with records. It starts at a random number, so that another instance's cursor
+    /// confirms nothing.
     cursor: u64,
     requires_cursor: bool,
     /// Charges the buffered records to the memory budget, and drops them when they are too old or too many.
@@ -283,6 +286,8 @@ impl Task {
         match self.consumer.poll(timeout).await {
             Ok(records) => {
                 let bytes = records.iter().map(memory).sum();
+                // `detached` copies a record out of its fetch response, which it would otherwise keep allocated as a
+                // whole.
                 self.ledger.lock().buffer.extend(records.into_iter().map(detached));
                 Some(bytes)
             }
@@ -353,8 +358,8 @@ impl Task {
         Ok(offsets.iter().try_for_each(|(partition, offset)| self.consumer.seek(partition, *offset))?)
     }
 
-    /// Confirms the previous response, waits for records and prints a page. `None` if a newer read has replaced this
-    /// one. `reply` only shows whether the caller has left.
+    /// Confirms the previous response, waits for records and prints a page, which is their JSON body. `None` if a newer
+    /// read has replaced this one. `reply` only shows whether the caller has left.
     async fn read(&mut self, read: &Read, reply: &mut oneshot::Sender<Result<Option<Page>>>) -> Result<Option<Page>> {
         self.check_cursor(read.arrival)?;
         if read.superseded.is_cancelled() {
@@ -368,7 +373,7 @@ impl Task {
 
         if !self.ledger.lock().buffer.is_empty() {
             // A caller that is served from the buffer alone must not hold up a rebalance, so the consumer is polled
-            // once without waiting.
+            // once without waiting. The pause keeps that poll from adding records.
             self.pause();
             self.poll(Duration::ZERO).now_or_never();
         }
@@ -378,8 +383,9 @@ impl Task {
         let closing = self.closing.clone();
         let start = Instant::now();
         loop {
-            // The buffer may have records that the caller had received before the instance lost its partitions. This
-            // skips them. Whether others are delivered again matters only to a commit.
+            // A partition is lost when the instance has been removed from its group. After a rejoin, the consumer
+            // starts at the committed offset, so `resume_lost` skips what the caller has already received. Its result
+            // says whether records are delivered again all the same, which matters only to a commit.
             self.resume_lost().await?;
             self.consumer.resume(&Vec::from_iter(self.consumer.assignment()))?;
             tokio::select! {
@@ -389,7 +395,7 @@ impl Task {
                 () = read.superseded.cancelled() => return Ok(None),
                 () = self.fill_buffer(read, start) => {}
             }
-            // The instance may have lost and regained partitions during the wait, which needs another round.
+            // `can_resume` is true if the instance has lost partitions and rejoined during the wait.
             if !self.ledger.lock().can_resume() {
                 break;
             }
@@ -422,6 +428,7 @@ impl Task {
         let mut page = Page { body: printed?.0, cursor: None, tracker: None };
         if count > 0 {
             self.cursor += 1;
+            // `Sent` remembers the response until the next request confirms it.
             let sent = Sent::new(self.cursor, read.is_forwarded);
             page.cursor = Some(self.cursor);
             // A cursor makes the tracker needless, and a forwarding proxy tracks its own connection.
@@ -471,6 +478,7 @@ impl Task {
         let mut count = 0;
 
         for record in records {
+            // `max_bytes` limits the keys and values, and `page_bytes` limits the printed JSON.
             payload_bytes += payload(record);
             if count > 0 && (payload_bytes > read.max_bytes || out.len() >= page_bytes) {
                 break;
@@ -497,6 +505,7 @@ impl Task {
 
         out.pop_if(|last| *last == b',');
         out.push(b']');
+        // `hold` keeps the body charged to the memory budget until the server has written it.
         Ok((charge.hold(out), count))
     }
 

@@ -120,7 +120,8 @@ impl InFlight {
     /// first.
     async fn send_all(&mut self, topic: &str, mut drafts: &[Draft], timestamp_ms: i64, buffer: &[u8]) -> Result<()> {
         loop {
-            // Most records fit into an open batch, which takes many under one lock.
+            // Most records fit into an open batch, which takes many under one lock. `try_send_each` never waits, and
+            // returns how many of the leading records it has appended.
             let plain = drafts.iter().take_while(|draft| draft.headers.is_empty() && self.failure.is_none());
             let records = plain.map(|draft| draft.without_headers(topic, timestamp_ms, buffer));
             let sent = self.clients.producer.try_send_each(records, |delivery| self.results.push_back(Ok(delivery)));
@@ -142,10 +143,13 @@ impl InFlight {
         if let Some(error) = &self.failure {
             return Err(error.clone());
         }
+        // A record that names its partition is checked against the producer's metadata, until a missing partition has
+        // made `partitions` known.
         if let (Some(partition), None) = (draft.partition, self.partitions) {
             match self.clients.producer.partitions_for(topic).await {
                 Ok(count) if (partition as usize) < count => {}
                 // The producer's metadata may be out of date, so a broker is asked.
+                // Here and below, the futures of the rare paths are boxed to keep this one small.
                 Ok(_) => self.partitions = Box::pin(self.count_without(topic, partition)).await,
                 Err(error) => return Err(Box::pin(self.not_sent(topic, error)).await),
             }
@@ -193,6 +197,7 @@ impl InFlight {
     fn failed(&self, cause: &SendError) -> Error {
         let error = Error::from(cause);
         match cause {
+            // `at_limit` notes which key's limit has rejected the request, and returns the error 429.
             SendError::BufferFull(_) => return self.monitor.at_limit("producer.buffer.memory"),
             // The producer has no transactions, so this is a fatal error. The next request replaces the clients.
             SendError::Transaction(_) => self.clients.is_broken.store(true, Ordering::Relaxed),

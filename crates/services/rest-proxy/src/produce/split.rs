@@ -7,6 +7,7 @@ use crate::error::{Code, Result};
 
 #[derive(Default)]
 pub(super) struct Splitter {
+    /// The number of open objects and arrays, and whether a string is open, after the bytes consumed so far.
     nesting: Nesting,
 }
 

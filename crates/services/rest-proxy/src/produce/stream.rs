@@ -52,6 +52,7 @@ struct Reader {
     group: Group,
     /// One permit for each byte that the stream may hold in groups that wait for their results.
     share: Arc<Semaphore>,
+    /// The stream's share: the most memory that its waiting groups may hold.
     share_bytes: usize,
     groups: mpsc::UnboundedSender<(Group, Option<OwnedSemaphorePermit>)>,
 }
@@ -164,8 +165,10 @@ impl Reader {
     }
 
     /// Sends each record that ends in this piece, and keeps the start of an unfinished one in `partial`.
+    /// An error that it returns ends the stream.
     async fn read(&mut self, mut piece: &[u8]) -> Result<()> {
-        // A stream outlives its request's checks, and the token may have expired or the ACL may be gone.
+        // A stream outlives its request's checks, and the token of the caller (`who`) may have expired or the ACL may
+        // be gone.
         self.who.verify_again(&self.call.shared).await?;
         self.clients.require_write(&self.who, self.call.parameter(1)).await?;
 
@@ -176,6 +179,8 @@ impl Reader {
                 piece = piece.trim_ascii_start();
             }
 
+            // The body is a sequence of JSON objects, and the splitter keeps its place in them across pieces. `end` is
+            // the number of bytes up to the current object's end, or `None` if that is in a later piece.
             let end = self.splitter.find_end(piece)?;
             let (head, rest) = piece.split_at(end.unwrap_or(piece.len()));
             if self.partial.len() + head.len() > max_bytes {
@@ -184,7 +189,7 @@ impl Reader {
                 );
             }
 
-            // Only a record that spans pieces is copied.
+            // Only a record that spans pieces is copied. The copy is charged to the memory budget first.
             if end.is_none() || !self.partial.is_empty() {
                 self.charge(head.len(), |reader| &mut reader.partial_charge).await?;
                 self.partial.extend_from_slice(head);
@@ -211,6 +216,8 @@ impl Reader {
             Ok(record) => record.encode(&self.call, &self.clients, buffer).await,
             // After a syntax error, the splitter's ends of objects cannot be trusted.
             Err(_) if let Err(error) = json::parse::<serde::de::IgnoredAny>(text) => return Err(error),
+            // Valid JSON that is no record always gets 400, although `parse` gives 422 for an unknown or a missing
+            // field.
             Err(error) => Err(Error { code: Code::BadRequest as u32, ..error }),
         };
         // The object is no longer in `partial`. The encoded record is charged below.

@@ -46,10 +46,12 @@ pub(crate) async fn produce(mut call: Call) -> Result<Response> {
     let format = match call.media_types(header::CONTENT_TYPE).next().unwrap_or_default() {
         "" => Format::Binary,
         name if name.eq_ignore_ascii_case(JSON) => Format::Json,
-        // `navigator.sendBeacon` sends this type. The server has checked the page's origin.
+        // `navigator.sendBeacon` sends this type. The server has checked the page's origin. `Acting::Open` means that
+        // the proxy has no authentication.
         "text/plain" if call.who.acting == Acting::Open && call.header(header::ORIGIN).is_some() => Format::Json,
         name => Format::of_media_type(name).ok_or_else(wrong_media_type)?,
     };
+    // `api.endpoints.*` can block this route for a single format, so that check needs the format.
     call.require_endpoint(format)?;
 
     let mut charge = call.charge.take();
@@ -87,6 +89,7 @@ pub(crate) async fn produce(mut call: Call) -> Result<Response> {
     // The producer has copied the records, so their buffer can hold the response.
     buffer.clear();
     let status = write_results(&mut in_flight, &schemas, &mut buffer).await;
+    // `hold` keeps the response charged until the server has written it.
     Ok(response(status, media_type, in_flight.charge.take().hold(shrunk(buffer))))
 }
 
@@ -181,6 +184,7 @@ async fn find_schemas(
     for (index, found) in found.iter_mut().enumerate() {
         let is_key = index == 0;
         let source = match (request.schema_ids[index], request.schemas[index]) {
+            // `Loose` also accepts a number that is written as a string.
             (Some(id), _) => Source::Id(json::parse::<Loose<i32>>(id)?.0),
             (None, Some(text)) => Source::Text(schema_type, json::string(text, "a schema as a string")?.into_owned()),
             (None, None) if is_key && request.records.iter().any(|record| record.key.is_some()) => {
@@ -193,6 +197,7 @@ async fn find_schemas(
             (None, None) => continue,
         };
         let topic = call.parameter(0).to_owned();
+        // The subject is derived from the topic: `TOPIC-key` or `TOPIC-value`.
         let selector = Selector { topic, is_key, subject: None, strategy: Strategy::Topic, source };
         let schema = clients.schemas()?.find(&call.who, selector).await?;
         if schema.schema_type != schema_type {
@@ -251,7 +256,8 @@ fn encode(
     Ok(drafts)
 }
 
-/// Waits for the deliveries and prints the response. The status is 200, unless a record has failed with 401 or 403.
+/// Waits for the deliveries, and prints the response in the format of Confluent's v2 API, with the results in the order
+/// of the records. The status is 200 even if records have failed, unless one has failed with 401 or 403.
 async fn write_results(
     in_flight: &mut InFlight,
     schemas: &[Option<Arc<Registered>>; 2],
@@ -268,17 +274,20 @@ async fn write_results(
                 out.extend_from_slice(b"{\"partition\":");
                 push_number(out, written.partition.partition);
                 out.extend_from_slice(b",\"offset\":");
+                // The offset is unknown with `acks=0`, and for some duplicates.
                 push_number(out, written.offset.unwrap_or(-1));
                 out.extend_from_slice(b",\"error_code\":null,\"error\":null},");
             }
             Err(error) => {
-                // Apart from the first two cases, a result only says whether a retry may help.
+                // Apart from the first two cases, a result only says whether a retry may help: `Retriable` (50003) or
+                // `Failed` (50002). `AtLimit` is the error with the code 429.
                 let is_any = |codes: &[Code]| codes.iter().any(|code| error.is(*code));
                 let code = if is_any(&[Code::Unauthenticated, Code::Forbidden]) {
                     status = if error.is(Code::Forbidden) { StatusCode::FORBIDDEN } else { StatusCode::UNAUTHORIZED };
                     error.code
                 } else if error.is(Code::NoPartition) {
-                    // The record was never sent. Confluent's 50003 would mean that it may be stored.
+                    // The partition does not exist, so the record was never sent. `Retriable` would mean that it may be
+                    // stored.
                     error.code
                 } else if is_any(&[Code::Retriable, Code::AtLimit, Code::NoTopic]) {
                     Code::Retriable as u32
@@ -295,7 +304,7 @@ async fn write_results(
         }
     }
 
-    // There is at least one result, so this removes a comma.
+    // `parse` rejects a request without records, so there is a result, and this removes its comma.
     out.pop();
     for (name, schema) in ["],\"key_schema_id\":", ",\"value_schema_id\":"].into_iter().zip(schemas) {
         out.extend_from_slice(name.as_bytes());

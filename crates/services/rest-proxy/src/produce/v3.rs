@@ -1,7 +1,7 @@
 //! The records and results of API v3, and `records:batch`. `stream.rs` has the streamed request.
 //!
 //! The parameters of the path are the cluster's id and the topic. A `Draft` is a record whose bytes are in a shared
-//! buffer.
+//! buffer. A `Loose` is a scalar that may also be written as another JSON type, such as `"3"` for 3.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -213,8 +213,9 @@ struct Batch<'a> {
 }
 
 /// Serves `records:batch`, and returns 207 with the successes and the failures by id. A record that cannot be encoded
-/// or sent fails alone.
+/// or sent fails alone, but a malformed entry fails the whole request. `call` is the HTTP request with its caller.
 pub(crate) async fn batch(mut call: Call) -> Result<Response> {
+    // The charge is the request's part of the memory budget. `grow` fails if the budget is full.
     let mut charge = call.charge.take();
     let topic = call.parameter(1);
     check_topic(topic)?;
@@ -231,15 +232,20 @@ pub(crate) async fn batch(mut call: Call) -> Result<Response> {
     }
 
     let clients = call.clients()?;
+    // The brokers cannot check the permissions of a caller that has authenticated with a certificate, so the proxy
+    // does.
     clients.require_write(&call.who, topic).await?;
     let mut buffer = Vec::new();
     let mut encoded = Vec::new();
     for record in records {
         let start = buffer.len();
         encoded.push(record.encode(&call, &clients, &mut buffer).await);
+        // `RECORD_BYTES` is the memory that a record takes besides its encoded bytes.
         charge.grow(buffer.len() - start + RECORD_BYTES)?;
     }
 
+    // All records are passed to the producer before any acknowledgement is awaited. An entry that could not be encoded
+    // gets its error in the same queue, so the order is kept.
     let mut in_flight = InFlight::new(clients, call.shared.monitor.clone(), charge, ids.len());
     for entry in &encoded {
         let result = match entry {
@@ -253,10 +259,12 @@ pub(crate) async fn batch(mut call: Call) -> Result<Response> {
     let mut successes = b"{\"successes\":[".to_vec();
     let mut failures = b"],\"failures\":[".to_vec();
     for (id, entry) in ids.iter().zip(encoded) {
+        // `in_flight` has one result for each entry, in the same order.
         let Some(result) = in_flight.next().await else { break };
         let out = if result.is_ok() { &mut successes } else { &mut failures };
         out.extend_from_slice(b"{\"id\":");
         write_utf8_string(out, id);
+        // `entry?.1` is the entry's `Summary`. A record that was written has always been encoded.
         match result.and_then(|written| Ok((written, entry?.1))) {
             Ok((written, summary)) => write_success(&call, &written, &summary, out),
             Err(error) => {
@@ -269,6 +277,7 @@ pub(crate) async fn batch(mut call: Call) -> Result<Response> {
 
     successes.pop_if(|last| *last == b',');
     failures.pop_if(|last| *last == b',');
+    // `hold` keeps the response charged until the server has written it.
     let body = in_flight.charge.take().hold([&successes[..], &failures, b"]}"].concat());
     Ok(response(StatusCode::MULTI_STATUS, JSON, body))
 }

@@ -64,6 +64,7 @@ pub(super) struct Member {
     joined_at: Option<Instant>,
     /// No request times out before this.
     ready_at: Instant,
+    /// When the last request for jobs was admitted, or the last poll returned. The idle timeout counts from here.
     last_receive: Instant,
 }
 
@@ -89,7 +90,8 @@ impl Member {
         }
     }
 
-    /// Returns when the member is unused and holds no job, or when the brokers reject the proxy's own credentials.
+    /// Returns when the proxy stops, when the member is unused and holds no job, or when a poll fails while it holds
+    /// none. It also returns when the brokers reject the proxy's own credentials.
     pub(super) async fn serve(&mut self, commands: &mut mpsc::Receiver<Command>) {
         let stopping = self.shared.stopping.clone();
         let mut next_sweep = Instant::now() + SWEEP_INTERVAL;
@@ -148,7 +150,9 @@ impl Member {
         let now = Instant::now();
         self.last_receive = now;
 
-        // Brokers before Kafka 4.2 return whole batches, and then the last request takes what is left.
+        // Brokers before Kafka 4.2 return whole batches, and then the last request takes what is left. This is decided
+        // before the requests of departed callers are removed, so their records do not count as such an excess. A
+        // record that no request takes is dropped, and so released.
         let is_oversized = records.len() > self.waiters.iter().map(|waiter| waiter.max_jobs).sum();
         self.waiters.retain(|waiter| !waiter.reply.is_closed());
         let mut records = VecDeque::from(records);
@@ -166,12 +170,13 @@ impl Member {
             }
         }
 
-        // A new member has no partitions yet. Its requests wait longer, so that a queue with jobs does not look empty.
+        // A new member has no partitions yet. `ready_at` keeps its requests from timing out, so that a queue with jobs
+        // does not look empty.
         if self.joined_at.is_some_and(|at| now < at + JOIN_TIMEOUT) && self.consumer.assignment().is_empty() {
             self.ready_at = now + FIRST_FETCH_TIMEOUT;
         }
 
-        // Acquired jobs must be handed out, so a full budget ends the wait before the next fetch.
+        // Acquired jobs must be handed out, so a full memory budget fails the requests with 429 before the next fetch.
         if !self.waiters.is_empty()
             && let Err(error) = self.shared.budget.check()
         {
@@ -180,6 +185,7 @@ impl Member {
             }
         }
 
+        // A request gets an empty list at its deadline, or at once if the member holds `queue.jobs.max` jobs.
         let is_full = self.held.len() >= self.shared.config.max_jobs;
         for waiter in std::mem::take(&mut self.waiters) {
             match is_full || now >= waiter.deadline.max(self.ready_at) {
@@ -240,6 +246,7 @@ impl Member {
             self.waiters.retain(|waiter| !waiter.reply.is_closed());
         }
         if self.held.len() >= self.shared.config.max_jobs {
+            // `at_limit` reports that the limit was reached, and returns the error for the status 429.
             return drop(waiter.reply.send(Err(self.shared.monitor.at_limit("queue.jobs.max"))));
         }
         self.last_receive = Instant::now();

@@ -77,16 +77,20 @@ impl Queues {
 struct Receive {
     topic: String,
     format: Option<String>,
+    /// `Loose` also accepts a number that is written as a string.
     max_records: Option<Loose<usize>>,
+    /// The longest wait for a job, in milliseconds.
     timeout: Option<Loose<u64>>,
 }
 
 /// Waits for jobs of a topic, and returns them with their receipts.
 pub(crate) async fn receive(call: Call) -> Result<Response> {
     let request: Receive = call.json()?;
+    // The group is the first parameter of the URL's path.
     let group = call.parameter(0);
     check_name("group", group)?;
     check_topic(&request.topic)?;
+    // These check the ACLs only for a caller with a certificate. For any other caller, the brokers check them.
     call.who.require(Operation::Read, Resource::group(group))?;
     call.who.require(Operation::Read, Resource::topic(&request.topic))?;
 
@@ -97,21 +101,25 @@ pub(crate) async fn receive(call: Call) -> Result<Response> {
         return Err(Code::Invalid.with(text));
     }
 
+    // These are the cached Kafka clients for the caller's credentials.
     let clients = call.clients()?;
     let printer = clients.printer(request.format.as_deref().map_or(Ok(Format::Json), Format::parse)?)?;
     let key =
         Key { owner: call.who.owner(), has_token: has_token(&call.who), group: group.to_owned(), topic: request.topic };
     let has_member = call.shared.queues.0.lock().ids.contains_key(&key);
-    // A mistyped topic would look like an empty queue, so the first request checks that the topic exists.
+    // A mistyped topic would look like an empty queue, so the first request checks that the topic exists, unless the
+    // consumer may create it.
     if !has_member && !clients.consumer(&call.who).allow_auto_create_topics {
         Box::pin(describe_topic(&call, &clients.admin, &key.topic)).await?;
     }
 
     let deadline = Instant::now() + wait;
-    // Jobs that are acquired must be handed out, so the memory budget is checked before.
+    // Once the broker has locked jobs for the member, they must be returned, whatever their size. So this fails with
+    // 429 beforehand if the memory budget has no space for a large response.
     call.shared.budget.check()?;
     while !call.shared.stopping.is_cancelled() {
         let Handle { id, commands, login } = member(&call, &clients, &key)?;
+        // The member outlives a token, so it takes over this request's credentials unless its own last longer.
         login.renew(&call.shared, &call.who).await?;
         let (reply, result) = oneshot::channel();
         // A member that is ending drops the request, and the next round starts another member.
@@ -172,6 +180,8 @@ fn member(call: &Call, clients: &Clients, key: &Key) -> Result<Handle> {
 /// Prints the jobs. They are locked already, so one that cannot be decoded is returned in base64 with an error.
 async fn respond(call: &Call, printer: &Printer, member: u64, jobs: Vec<Job>) -> Response {
     let mut out = b"{\"jobs\":[".to_vec();
+    // The charge counts the response in the memory budget. After `hold`, it lasts until the server has written the
+    // body.
     let mut charge = call.shared.budget.reader_charge();
     for job in &jobs {
         let mut printed =

@@ -63,6 +63,7 @@ fn name<T: PartialEq>(value: Option<T>, names: impl IntoIterator<Item = (&'stati
 fn filter(values: [Option<&str>; 7], default: &str) -> Result<AclFilter> {
     let word = |index: usize| values[index].unwrap_or(default);
     let text = |index: usize| values[index].filter(|value| !value.is_empty()).map(str::to_owned);
+    // `ANY` as the pattern type gives the default, `PatternFilter::Any`.
     Ok(AclFilter {
         kind: parse(FIELDS[0], word(0), KINDS)?,
         name: text(1),

@@ -18,12 +18,15 @@ impl Cluster {
         self.admin.for_caller(&self.caller().to_json())
     }
 
-    /// Checks the permission for a change, and reports a denial.
+    /// Checks the ACLs of a caller that has authenticated with a client certificate. The proxy sends such a caller's
+    /// requests under its own principal, so the brokers cannot check them. A denial fails with 403, and is reported to
+    /// the cluster's history of changes. Any other caller passes, because the brokers check its requests.
     pub(super) fn require_change(&self, operation: Operation, resource: Resource<'_>, change: Change) -> Result<()> {
         self.call.who.require(operation, resource).inspect_err(|_| {
             let shared = &self.call.shared;
             let client = shared.config.client.client_id.clone();
             let Caller { user, address } = self.caller();
+            // All requests share one reporter, which starts at the first denial.
             let reporter =
                 shared.reporter.get_or_init(|| Reporter::start("the REST proxy", shared.config.client.clone()));
             // `change` says what was attempted, and this adds who attempted it.
@@ -35,6 +38,7 @@ impl Cluster {
     /// see the proxy's principal instead.
     fn caller(&self) -> Caller {
         let who = &self.call.who;
+        // `Delegated` means that the proxy acts for a caller with a certificate.
         let user = if who.acting == Acting::Delegated { who.caller.principal().to_string() } else { String::new() };
         Caller { user, address: who.caller.address().to_string() }
     }

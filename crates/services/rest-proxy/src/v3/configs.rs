@@ -1,7 +1,7 @@
 //! The configurations of topics, of brokers and of the whole cluster in API v3. The route's name says which.
 //!
 //! `changing_admin` is a client that names the caller in the cluster's history of changes, and `only` takes the result
-//! of a call about one item.
+//! of a call about one item. `Loose` wraps a scalar that JSON may have as another type, such as a number for a string.
 
 use activity::history;
 use axum::http::StatusCode;
@@ -130,6 +130,8 @@ impl Cluster {
             "source": entry.source.name(),
             "synonyms": Value::from_iter(synonyms),
         });
+        // The entry's address is below its resource. The path has the plural, and the entry's resource name the
+        // singular.
         self.resource(
             kind,
             &parent.child(plural, plural.trim_end_matches('s'), &entry.name),
@@ -142,10 +144,13 @@ impl Cluster {
         entries.iter().map(|entry| self.config_json(resource, entry)).collect()
     }
 
-    /// Lists the entries of many resources in one response. Leaves out a topic that the caller may not describe, or
-    /// that was just deleted.
+    /// Lists the entries of many resources in one response. `kind` is the API's type name of an entry, and `path` is
+    /// the list's URL below the cluster's. Leaves out a topic that the caller may not describe, or that was just
+    /// deleted.
     async fn list_all(&self, kind: &str, path: &str, mut resources: Vec<ConfigResource>) -> Result<Response> {
         resources.retain(|resource| self.call.who.may(Operation::DescribeConfigs, acl_resource(resource)));
+        // The charge counts the response against the proxy's memory budget. `grow` fails if that is full, and `hold`
+        // keeps the charge until the response is written.
         let mut charge = self.call.shared.budget.reader_charge();
         // This is the response with an empty list. The entries are inserted into it at the end.
         let mut text = super::list(kind, &format!("{}{path}", self.url), []).to_string().into_bytes();
@@ -156,6 +161,7 @@ impl Cluster {
             let options = DescribeConfigs { synonyms: true, documentation: false };
             for (resource, entries) in self.admin.describe_configs(part.to_vec(), options).await {
                 let entries = match entries.map_err(Error::from) {
+                    // A topic may also be denied by the broker, although the check above has passed.
                     Err(error) if error.is(Code::NoTopic) || (error.is(Code::Forbidden) && kind.contains("Topic")) => {
                         continue;
                     }

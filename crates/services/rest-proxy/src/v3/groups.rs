@@ -67,6 +67,7 @@ impl Cluster {
     async fn group(&self) -> Result<GroupDescription> {
         let id = self.call.parameter(1);
         self.call.who.require(Operation::Describe, Resource::group(id))?;
+        // `only` takes the result of the one requested group.
         let group = only(self.admin.describe_groups([id]).await)?;
         // A broker can describe a group that does not exist with the state `Dead`.
         Some(group)
@@ -251,6 +252,7 @@ pub(crate) async fn lag_summary(cluster: Cluster) -> Result<Response> {
     // The id is empty if no member has the partition. The link below then leads to the list of members.
     let consumer_id = largest.member.map_or("", |member| &member.member_id);
     let partition = &largest.partition;
+    // `members` are the fields of the JSON resource, and not the members of the group.
     let members = json!({
         "consumer_group_id": group.group_id,
         "max_lag": largest.records(),

@@ -91,13 +91,15 @@ impl Cluster {
         self.call.ok(&list(kind, &format!("{}{path}", self.url), data))
     }
 
-    /// The broker whose id is a parameter of the path.
+    /// The broker whose id is the path's parameter at `index`. Parameter 0 is the cluster id.
     fn broker(&self, index: usize) -> Result<&Node> {
         let id = self.call.id(index)?;
         let found = self.description.nodes.iter().map(|node| &node.node).find(|node| node.id == id);
         found.ok_or_else(|| Code::NotFound.with(format_args!("the cluster has no broker {id}")))
     }
 
+    /// The cluster's own resource, which has only links. `controller` is null if the cluster has reported none. In a
+    /// path, `-` stands for all topics or partitions.
     fn json(&self) -> Value {
         let controller = self.description.controller.map(|id| self.related(&Address::broker(id).path));
         let members = json!({

@@ -1,7 +1,8 @@
 //! Partitions, their replicas, offsets and reassignments in API v3.
 //!
 //! The parameters of a path are the cluster's id, the topic, the partition and a replica's broker, in that order.
-//! `resource` wraps members into a resource with its URL, and `related` is a link to another resource.
+//! `resource` wraps members into a resource with its URL, and `related` is a link to another resource. An `Address`
+//! has a resource's `path` below the cluster's URL, and the end of its resource `name`.
 
 use axum::response::Response;
 use http_server::{Operation, Resource};
@@ -17,6 +18,7 @@ impl Cluster {
     /// The partition that the second and third parameters of the path name.
     async fn partition(&self) -> Result<PartitionDescription> {
         let id = self.call.id(2)?;
+        // The code is the error for a partition that does not exist.
         find_partition(self.topic().await?, id, Code::NotFound)
     }
 
@@ -47,7 +49,9 @@ impl Cluster {
 
     /// The reassignments in progress, of the topic and the partition that the path names, if it does.
     async fn reassignments(&self) -> Result<Vec<Value>> {
+        // ListPartitionReassignments needs this permission in Kafka.
         self.call.who.require(Operation::Describe, Resource::CLUSTER)?;
+        // Parameter 1 is the topic, and parameter 2 is the partition, which `id` parses as a number.
         let topic = self.call.parameters.get(1);
         let id = (self.call.parameters.len() > 2).then(|| self.call.id(2)).transpose()?;
         // `None` lists the reassignments of all partitions.

@@ -2,6 +2,8 @@
 //!
 //! `require_change` checks a permission and reports a denial to the cluster's history of changes. `changing_admin` is a
 //! client that names the caller in that history, and `only` takes the result of a call about one item.
+//!
+//! `Loose` wraps a scalar that a client may also write as another kind, such as `"3"` for 3.
 
 use std::collections::BTreeMap;
 
@@ -95,9 +97,11 @@ pub(crate) async fn get(cluster: Cluster) -> Result<Response> {
 /// Creates a topic and returns 201, or only validates the request and returns 200.
 pub(crate) async fn create(cluster: Cluster) -> Result<Response> {
     let creation: Creation = cluster.call.json()?;
+    // A missing name has the error code 400, and an invalid one 42206.
     let name = creation.topic_name.ok_or_else(|| Code::BadRequest.with("the request needs topic_name"))?;
     check_topic(&name).map_err(|error| Code::InvalidPayload.with(error.message))?;
-    // Create on the cluster suffices too. Without either permission, this reports the denial and fails.
+    // `may_create` accepts Create on the cluster or on the topic. Without either, `require_change` reports the denial
+    // and fails.
     if !cluster.call.who.may_create(&name) {
         cluster.require_change(
             Operation::Create,
@@ -112,6 +116,7 @@ pub(crate) async fn create(cluster: Cluster) -> Result<Response> {
         topic.partitions = creation.partitions_count.map(|count| count.0);
         topic.replication_factor = creation.replication_factor.map(|factor| factor.0);
     }
+    // A config with a null value is left out, and so keeps its default.
     topic
         .configs
         .extend(creation.configs.into_iter().flatten().filter_map(|config| Some((config.name, config.value?.0))));
@@ -152,6 +157,7 @@ pub(crate) async fn add_partitions(cluster: Cluster) -> Result<Response> {
 }
 
 pub(crate) async fn delete(cluster: Cluster) -> Result<Response> {
+    // The first parameter of the path is the cluster's id, and the second is the topic's name.
     let name = cluster.call.parameter(1);
     cluster.require_change(Operation::Delete, Resource::topic(name), Change::new(action::DELETE, kind::TOPIC, name))?;
     only(cluster.changing_admin().delete_topics([name]).await)?;

@@ -46,11 +46,13 @@ pub(super) struct Entry<'a> {
     version: i32,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) id: Option<i32>,
+    /// A hash of the definition.
     guid: Guid,
     #[serde(flatten)]
     pub(super) definition: Cow<'a, Definition>,
     ts: i64,
     deleted: bool,
+    /// The highest schema id in the context. A handler sets it only for a request with `fetchMaxId`.
     #[serde(rename = "maxId", skip_serializing_if = "Option::is_none")]
     pub(super) max_id: Option<i32>,
 }
@@ -98,9 +100,11 @@ impl Call {
         let prefix = self.query.get("subjectPrefix").unwrap_or(if is_default { ALL_CONTEXTS } else { "" });
         let qualified = subject::qualify(&self.path.context, prefix);
         let matches = |name: &&str| match prefix.strip_prefix(ALL_CONTEXTS) {
+            // `split` returns the context and the name within it.
             Some(rest) => subject::split(name).1.starts_with(rest),
             None => name.starts_with(&qualified) && context_of(name) == context_of(&qualified),
         };
+        // The empty prefix selects all subjects.
         state.subjects("").filter(matches).filter(|name| permissions::may_describe(&self.caller, name)).collect()
     }
 
@@ -117,10 +121,11 @@ impl Call {
         Ok(to_json(&self.page(items, usize::MAX)?))
     }
 
-    /// The version with its text in the requested `format`.
+    /// The response for a version, with its schema's text in the form that the query parameter `format` requests.
     pub(super) fn entry<'a>(&self, state: &State, version: &'a Version) -> Result<Entry<'a>> {
         let mut definition = Cow::Borrowed(&*version.definition);
-        // `serialized` is the only format: the base64 of a Protobuf file's descriptor.
+        // `serialized` is the only format: the base64 of a Protobuf file's descriptor. Compiling that needs `state` for
+        // the schema's references. Any other value of `format` is ignored.
         if definition.schema_type == SchemaType::Protobuf
             && self.query.get("format").is_some_and(|format| format.eq_ignore_ascii_case("serialized"))
             && let Some(text) = parse::parse(state, &version.subject, &definition)?.serialized()

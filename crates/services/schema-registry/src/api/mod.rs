@@ -97,13 +97,15 @@ async fn handle(store: &Store, request: Request) -> Result<Vec<u8>> {
     }
 }
 
-/// Reads see the latest state. While the cluster is unavailable they see the cached one, but never get an error from it.
-/// A result from the cached state counts only if it is a success, because the schema may be newer than the cache.
+/// Runs a read on the latest state, or on the cached one while the cluster is unavailable. A result from the cached
+/// state counts only if it is a success, because the schema may be newer than the cache. After an error, the read is
+/// repeated on the latest state.
 async fn read(store: &Store, route: &'static Route, handler: Read, call: Arc<Call>) -> Result<Vec<u8>> {
     // A `format` needs the schema to be parsed.
     let is_slow =
         matches!(route.handler, Handler::Slow(_)) || call.query.get("format").is_some_and(|format| !format.is_empty());
     let run = async |state: Arc<State>| {
+        // This checks the permission that the route requires.
         route.needs.check(&call, &state)?;
         // Quick work runs here, and the rest on a blocking thread. The first lookup by GUID is slow, because it builds
         // an index.
@@ -127,9 +129,11 @@ async fn read(store: &Store, route: &'static Route, handler: Read, call: Arc<Cal
     run(Box::pin(store.reader.latest()).await?.state).await
 }
 
-/// Builds the command of a request, checks the caller's permission, and has the writer carry it out.
+/// Builds the command of a request, checks the caller's permission, and has the writer carry it out. `origin` says who
+/// makes the change, for the cluster's history of administrative changes.
 async fn write(store: &Store, handler: routes::Write, call: Call, origin: Origin) -> Result<Vec<u8>> {
-    // While the cluster is unavailable, the cached state serves to build and check the command.
+    // The state is the registry's content, as read from the schemas topic. While the cluster is unavailable, the cached
+    // state serves to build and check the command. Without one, the request waits for the latest or fails.
     let cached = store.reader.cached();
     let (state, is_latest) = match (cached, store.reader.latest_if_available().await) {
         (_, Some(latest)) => (latest, true),
@@ -141,7 +145,8 @@ async fn write(store: &Store, handler: routes::Write, call: Call, origin: Origin
     // A denied command goes into the cluster's history too.
     permitted.inspect_err(|_| store.reporter.denied(changes::tried(&origin, &command)))?;
 
-    // Only a registration has a shortcut during an outage, and a `format`.
+    // Only a registration can succeed from the cached state during an outage, and only it takes a `format`. For the
+    // other commands, a null result gives an empty body, and so 204.
     let Command::Register { subject, .. } = &command else {
         return store
             .write(&call.caller, &origin, command)
@@ -149,11 +154,13 @@ async fn write(store: &Store, handler: routes::Write, call: Call, origin: Origin
             .map(|value| if value.is_null() { Vec::new() } else { to_json(&value) });
     };
     let subject = subject.clone();
+    // During an outage, a schema that the subject already has is reported without a write.
     let known = if is_latest { None } else { known_schema(store, state.clone(), command.clone()).await };
     let mut response = match known {
         Some(response) => response,
         None => store.write(&call.caller, &origin, command).await?,
     };
+    // `format` requests the schema in the response in another notation, which needs the state after the write.
     if call.query.get("format").is_some() {
         let state = store.reader.latest().await?.state;
         response = store.compute(move || subjects::format_registered(&call, &state, &subject, response)).await?;

@@ -25,9 +25,12 @@ pub(super) enum Handler {
     Immutable(Read),
     /// Like `Immutable`, but on a blocking thread if it must build the index of GUIDs.
     ByGuid(Read),
+    /// Needs the latest state, and is cheap enough to run on the request's own task.
     Quick(Read),
     /// Parses schemas or walks all subjects, on a blocking thread.
     Slow(Read),
+    /// Builds a command, which the writer carries out. The writer is the one registry that appends to the schemas
+    /// topic.
     Write(Write),
     /// Takes a command that another registry forwards to the writer.
     Forwarded,
@@ -132,6 +135,7 @@ static ROUTES: &[Route] = {
 pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Route, Path)> {
     let method = if method == Method::HEAD { "GET" } else { method.as_str() };
     let segments: Vec<&str> = path.trim_start_matches('/').split_terminator('/').collect();
+    // `context_name` gives the name its leading dot, and removes colons around it.
     let (context, segments) = match segments.as_slice() {
         // `/contexts/{context}` alone is a route of its own, and not a prefix.
         ["contexts", context, rest @ ..] if !rest.is_empty() => (subject::context_name(&decode(context)?), rest),

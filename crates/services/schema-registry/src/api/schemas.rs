@@ -22,18 +22,23 @@ fn forbidden(call: &Call) -> HttpError {
     Code::Forbidden.with(format!("{principal} lacks the permission DESCRIBE on every subject that has this schema"))
 }
 
-/// A version with the id in the path that the caller may read. The one under `?subject=` is preferred.
+/// A subject's version whose schema has the id in the path, and that the caller may read. That needs DESCRIBE on its
+/// subject, or on that of a version which refers to it. The version under `?subject=` is preferred.
 ///
-/// That parameter also names the context. If it has no context and the subject lacks the id, the subjects of that name
-/// in other contexts come next. Each context counts ids from 1, so the default context may have another schema under it.
+/// That parameter can also name the context, as `:.context:name`. If it does not and the subject lacks the id, the
+/// subjects of that name in other contexts come next. Each context counts ids from 1, so the default context may have
+/// another schema under the id.
 fn find<'a>(call: &Call, state: &'a State) -> Result<&'a Version> {
     let text = call.path.parameter(0);
     let not_found = || Code::SchemaNotFound.with(format!("Schema {text} not found"));
     let id = text.parse().map_err(|_| not_found())?;
     let requested = call.query.get("subject").unwrap_or_default();
+    // A subject without a context gets that of the path. If its configuration names an `alias`, that subject replaces
+    // it.
     let subject = resolve_alias(state, subject::qualify(&call.path.context, requested));
     let (context, name) = subject::split(&subject);
     let with_deleted = true;
+    // The subject's newest version with this id.
     let under = |subject: &str| state.versions(subject, with_deleted).filter(|version| version.id == id).last();
     let mut preferred = under(&subject);
     // A subject that starts with `:.` names its context, even if that is the default one.

@@ -30,7 +30,10 @@ pub(super) fn config(call: &Call, state: &State) -> Result<Vec<u8>> {
     Ok(to_json(&state.config(&scope).or_level(call.config.defaults.level)))
 }
 
-/// Builds the command that updates a scope's configuration. A request calls the level `compatibility`.
+/// Builds the command that updates a scope's configuration. A command is a write, which is checked against the
+/// registry's state only when it runs.
+///
+/// A request calls the level `compatibility`, which overrides the `compatibilityLevel` of a response's form.
 pub(super) fn set_config(call: &Call, _: &State) -> Result<Command> {
     #[derive(Deserialize)]
     struct Request {
@@ -47,6 +50,7 @@ pub(super) fn set_config(call: &Call, _: &State) -> Result<Command> {
             )
         })?);
     }
+    // The policy is STRICT or LENIENT, in any case. The command rejects other values.
     config.compatibility_policy = config.compatibility_policy.map(|policy| policy.to_ascii_uppercase());
     Ok(Command::SetConfig { scope: call.scope(), config: config.into() })
 }
@@ -70,6 +74,7 @@ pub(super) fn set_mode(call: &Call, _: &State) -> Result<Command> {
         Code::InvalidMode
             .with("Invalid mode. Valid values are READWRITE, READONLY, READONLY_OVERRIDE, IMPORT and FORWARD.")
     })?;
+    // With `force`, a scope can enter the mode IMPORT although it has schemas.
     Ok(Command::SetMode { scope: call.scope(), mode, force: call.query.flag("force") })
 }
 

@@ -47,6 +47,7 @@ fn readable<'a>(call: &Call, state: &'a State) -> Result<&'a Version> {
     version
 }
 
+/// Returns the version in the path. `call.entry` puts its text into the `format` that the query asks for.
 pub(super) fn version(call: &Call, state: &State) -> Result<Vec<u8>> {
     Ok(to_json(&call.entry(state, readable(call, state)?)?))
 }
@@ -128,11 +129,15 @@ pub(super) fn check(call: &Call, state: &State) -> Result<Vec<u8>> {
         },
     };
 
+    // The registry's default compatibility level applies if the stored configuration has none.
     let config = state.config(&subject).or_level(call.config.defaults.level);
     // The schema gets the metadata and the rules that registering would give it.
     let definition = parse::with_inherited(state, &subject, &config, &parse::as_sent(state, &subject, &request)?);
     let schema = parse::parse(state, &subject, &definition)?;
+    // New Avro and JSON schemas must meet stricter rules than `parse` applies.
     parse::validate_new(state, &subject, &config, &request)?;
+    // A transitive level compares the schema with all of `versions`, any other level with the newest, and NONE with
+    // none.
     let messages = parse::incompatibilities(state, &config, &definition, &schema, versions)?;
     let mut response = json!({"is_compatible": messages.is_empty()});
     if call.query.flag("verbose") {
@@ -141,6 +146,7 @@ pub(super) fn check(call: &Call, state: &State) -> Result<Vec<u8>> {
     Ok(to_json(&response))
 }
 
+/// Builds the command for a registration. Its permissions, including those for references, are checked on the command.
 pub(super) fn register(call: &Call, state: &State) -> Result<Command> {
     Ok(Command::Register {
         subject: call.subject(state),

@@ -47,8 +47,10 @@ pub(super) fn version(state: &State, subject: &str, selector: Selector, permanen
 }
 
 /// Deletes all versions of a subject, and responds with their numbers.
+/// It changes no state: the `Decision` has the records to write to the registry's topic.
 pub(super) fn subject(state: &State, subject: &str, permanent: bool) -> Result<Decision> {
     let last = state.versions(subject, true).last().ok_or_else(|| subject_not_found(subject))?.number;
+    // This fails if the subject, its context or the registry is in a read-only mode.
     require_writable(state, subject)?;
     // A permanent deletion needs a subject without live versions, and a soft deletion one that has some.
     if state.versions(subject, false).next().is_some() == permanent {
@@ -70,6 +72,8 @@ pub(super) fn subject(state: &State, subject: &str, permanent: bool) -> Result<D
         )?;
     }
 
+    // The topic can have one key in several JSON spellings, so `tombstones` returns a record for each. A soft deletion
+    // is a single record, which hides all versions up to `last`.
     let records = match permanent {
         true => {
             let tombstones = versions.iter().flat_map(|version| state.tombstones(version.key()));
@@ -107,6 +111,7 @@ pub(super) fn context(state: &State, context: &str) -> Result<Decision> {
     if context == DEFAULT_CONTEXT {
         return Err(Code::NotPermitted.with("The default context cannot be deleted."));
     }
+    // `join` gives `:CONTEXT:`, with which the names of the context's subjects start.
     if state.versions_in(&subject::join(context, "")).next().is_some() {
         let message = format!("The context '{context}' is not empty: delete its subjects permanently first.");
         return Err(Code::ContextNotEmpty.with(message));

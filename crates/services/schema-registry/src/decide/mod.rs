@@ -63,11 +63,13 @@ pub(crate) fn decide(state: &State, defaults: Defaults, command: &Command) -> Re
         Command::DeleteContext { context } => delete::context(state, context),
     }?;
 
+    // The value of a tombstone is `None`.
     let size = |(key, value): (Vec<u8>, Option<Vec<u8>>)| key.len() + value.map_or(0, |value| value.len());
     if decision.records.iter().any(|record| size(record.encode()) > MAX_RECORD_BYTES) {
         return Err(Code::TooLarge.with(format!("The stored record would exceed {MAX_RECORD_BYTES} bytes.")));
     }
-    // A tombstone can remove the last version with the highest id, and that id must never be assigned again.
+    // A permanent delete writes tombstones, and can remove the last version with the highest schema id. That id must
+    // never be assigned again, even after compaction and a restart, because records in topics may still refer to it.
     if decision.records.iter().any(|record| record.change == Change::Tombstone) {
         decision.records = protecting_ids(state, decision.records);
     }
@@ -76,7 +78,8 @@ pub(crate) fn decide(state: &State, defaults: Defaults, command: &Command) -> Re
 
 /// The records with which a new writer repairs what another registry has left in the topic.
 pub(crate) fn repairs(state: &State) -> Vec<Record> {
-    // An orphan is a deleted key whose record has no tombstone, so compaction would revive it.
+    // An orphan is a deleted key whose record has no tombstone, so compaction would revive it. The topic can have a
+    // key in several spellings, and each needs its own tombstone.
     let orphans = state.orphans().take(MAX_ORPHANS).flat_map(|key| state.tombstones(Key::clone(key)));
     protecting_ids(state, orphans.collect())
 }

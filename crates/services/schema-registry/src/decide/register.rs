@@ -16,8 +16,9 @@ use crate::records::{Change, Key, Record};
 use crate::state::{State, Version};
 use crate::subject::{self, DEFAULT_CONTEXT, context_of};
 
-/// Returns the live version that already has the schema, without any record. Otherwise it checks the schema and adds a
-/// version.
+/// Decides a registration: returns the records to write and the response. If a version that is not deleted already has
+/// the schema, there are no records. Otherwise it checks the schema and adds a version. With `normalize`, the schema's
+/// normalized text is compared and stored.
 pub(super) fn register(
     state: &State,
     defaults: Defaults,
@@ -26,9 +27,10 @@ pub(super) fn register(
     normalize: bool,
 ) -> Result<Decision> {
     subject::validate(subject)?;
+    // The registry's default compatibility level applies if the subject's configuration has none.
     let config = state.config(subject).or_level(defaults.level);
     let normalize = normalize || config.normalize == Some(true);
-    // Clients send 0 or -1 for no id and no version.
+    // Clients send 0 or -1 for no id and no version number.
     let id = request.id.filter(|id| *id > 0);
     let number = request.version.filter(|number| *number > 0);
     // In an import, the caller chooses the numbers, and the schema is stored without inheritance or a compatibility
@@ -82,8 +84,10 @@ pub(super) fn register(
     }
 
     require_live_references(state, subject, &definition)?;
+    // This applies the stricter rules for new versions, such as that an Avro default must have its field's type.
     parse::validate_new(state, subject, &config, request)?;
-    // A request that names a version, or has inherited or sent this property, gets the new number in its metadata.
+    // `VERSION_PROPERTY` is `confluent:version`, which holds a version's number in its metadata. It is set if the
+    // request names a version, including -1, or if the definition already has the property, sent or inherited.
     if request.version.is_some_and(|number| number != 0) || definition.property(VERSION_PROPERTY).is_some() {
         let next = next_version(state, subject)?.to_string();
         definition.metadata.get_or_insert_default().properties.insert(VERSION_PROPERTY.to_owned(), next);

@@ -1,4 +1,5 @@
-//! Sets and deletes the configuration and the mode of a scope.
+//! Sets and deletes the configuration and the mode of a scope. Each function returns a `Decision`: the records to write
+//! to the registry's topic, and the response to send once they are committed.
 //!
 //! A scope is a subject, a context (a namespace for subjects), or `GLOBAL`. The empty scope is the default context. A
 //! scope without a setting of its own inherits that of the wider one.
@@ -38,6 +39,7 @@ pub(super) fn set_config(state: &State, scope: &str, config: &Config) -> Result<
 /// Deletes the scope's own configuration, and responds with the one that has applied until now.
 pub(super) fn delete_config(state: &State, defaults: Defaults, scope: &str) -> Result<Decision> {
     let records = match state.own_config(scope) {
+        // There is a tombstone for each spelling of the key that the topic has.
         Some(_) => state.tombstones(Key::Config(scope.to_owned())),
         // The default context always exists, so having nothing to delete is no error.
         None if scope.is_empty() => Vec::new(),
@@ -47,8 +49,9 @@ pub(super) fn delete_config(state: &State, defaults: Defaults, scope: &str) -> R
     Ok(Decision { records, response: json!(state.config(scope).or_level(defaults.level)) })
 }
 
-/// Sets the scope's mode. Without `force`, a change to IMPORT needs a scope without live versions, and removes the
-/// soft-deleted ones, whose numbers the import may need.
+/// Sets the scope's mode. In the mode IMPORT, clients register schemas with ids and version numbers of their own.
+/// Without `force`, a change to it needs a scope without live versions. It also permanently removes the soft-deleted
+/// versions, which still occupy numbers that the import may need.
 pub(super) fn set_mode(state: &State, defaults: Defaults, scope: &str, mode: Mode, force: bool) -> Result<Decision> {
     subject::validate_scope(scope)?;
     require_mutable(defaults)?;
@@ -63,11 +66,14 @@ pub(super) fn set_mode(state: &State, defaults: Defaults, scope: &str, mode: Mod
             );
         }
         for version in state.versions_in(scope) {
+            // Only a reference from outside the scope prevents the removal, because the versions within it are all
+            // removed.
             let outside = state.referrers(version).filter(|referrer| !subject::is_in_scope(&referrer.subject, scope));
             let permanent = true;
             require_unreferenced(version, outside, permanent)?;
         }
-        // CLEAR_SUBJECT alone would leave the records of the soft-deleted versions in the topic.
+        // The record CLEAR_SUBJECT makes readers forget the scope's soft-deleted versions. Only their tombstones let
+        // compaction remove them from the topic.
         records.extend(state.versions_in(scope).flat_map(|version| state.tombstones(version.key())));
         records.push(Record::new(Key::ClearSubject(scope.to_owned()), Change::Clear));
     }

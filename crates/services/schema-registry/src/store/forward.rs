@@ -1,5 +1,5 @@
-//! Forwards a command to the writer, with the caller's credentials or, for a certificate, its name. The writer
-//! authorizes it again.
+//! Forwards a command to the writer, the one registry that may write to the schemas topic. It goes with the caller's
+//! credentials or, for a certificate, its name. The writer authorizes it again.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::records::to_json;
 
 /// The path that takes forwarded commands. The writer's instance id follows it.
 pub(crate) const FORWARD_PATH: [&str; 2] = ["vltava", "writer"];
-/// A writer that takes longer is replaced.
+/// If the writer takes longer, this registry takes over as the writer.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// A response has one schema, or the version numbers of one subject.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
@@ -33,6 +33,7 @@ impl Store {
         let failed = |cause: &dyn std::fmt::Display| {
             Code::ForwardingFailed.with(format!("cannot forward the write to {}: {cause}", writer.url))
         };
+        // `peers` is the HTTP client for other registries, which is built at its first use.
         let client = match self.peers.get() {
             Some(client) => client,
             None => {
@@ -58,7 +59,8 @@ impl Store {
             return Ok(Ok(result.take()));
         }
 
-        // Only the registry's own five-digit codes are verdicts. The writer may also reject a caller that this registry
+        // Only the codes 404xx to 499xx, such as an unknown subject or an incompatible schema, are verdicts. A 5xxxx is
+        // a failure of the writer. A 401 or 403 is no verdict either: the writer may reject a caller that this registry
         // has authorized, for example because it sees another address.
         let code = body["error_code"].as_u64().unwrap_or(0);
         let message = body["message"].as_str().unwrap_or_default();

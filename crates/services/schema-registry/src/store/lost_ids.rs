@@ -19,18 +19,21 @@ const EPOCH_SECONDS: i64 = 1_767_225_600;
 const MIN_GAP: i32 = 100_000;
 
 impl Store {
-    /// The records to write before an id is assigned.
+    /// The records that the caller must write before it assigns an id. There are none unless the broker reports a loss
+    /// whose ids have not been skipped yet.
     pub(super) async fn skip_lost_ids(&self, state: &State) -> Result<Vec<Record>> {
         let topic = ConfigResource::topic(&self.config.topic);
         let entries =
             match self.admin()?.describe_configs([topic], DescribeConfigs::default()).await.into_values().next() {
                 Some(Ok(entries)) => entries,
-                // A registry that skips the validation of its topic need not have DescribeConfigs.
+                // With `kafkastore.topic.skip.validation`, a registry need not have DescribeConfigs on its topic. So a
+                // denial is no error, and counts as no loss.
                 Some(Err(error)) if error.code() != Some(ErrorCode::TopicAuthorizationFailed) => {
                     return Err(store_failed(format!("cannot describe the topic {}: {error}", self.config.topic)));
                 }
                 _ => Vec::new(),
             };
+        // The key has no value if there has been no loss, or if the brokers are Apache Kafka's.
         let loss = entries.into_iter().find(|entry| entry.name == LOSS_ID).and_then(|entry| entry.value);
         let records = loss.map(|loss| records(state, &loss, runtime::Clock::system().now_ms())).unwrap_or_default();
         if !records.is_empty() {
@@ -51,6 +54,7 @@ fn records(state: &State, loss: &str, now_ms: i64) -> Vec<Record> {
         return Vec::new();
     }
     let by_time = i32::try_from(now_ms / 1_000 - EPOCH_SECONDS).unwrap_or(0);
+    // `id_floor` is the floor from earlier losses.
     let floor = by_time.max(state.id_floor().saturating_add(MIN_GAP));
     // A known context gets its own record only if its gap ends above the floor.
     let raised = state.highest_ids().filter_map(|(context, id)| Some((context.to_owned(), id.checked_add(MIN_GAP)?)));

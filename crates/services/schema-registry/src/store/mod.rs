@@ -35,6 +35,7 @@ pub(crate) struct Instance {
 pub(crate) struct Store {
     pub(crate) config: Arc<RegistryConfig>,
     pub(crate) instance: Instance,
+    /// The task that reads the registry's topic, and publishes snapshots of the state.
     pub(crate) reader: Reader,
     pub(crate) monitor: Monitor,
     /// Reports the registry's changes to the cluster's change history.
@@ -49,17 +50,22 @@ pub(crate) struct Store {
 }
 
 impl Store {
+    /// Starts the background tasks of a registry. `url` is where other registries reach it, to forward writes while it
+    /// is the writer, the one registry that appends to the topic.
     pub(crate) fn new(url: String, config: RegistryConfig) -> std::result::Result<Store, ConfigError> {
-        // The client for peers is otherwise created when it is needed. With TLS, its settings can be wrong.
+        // The HTTP client for other registries is otherwise created when it is needed. With TLS, its settings can be
+        // wrong, so it is created here, where that fails the start.
         let peers = match config.http.server.tls {
             Some(_) => OnceLock::from(config.http.peer_client()?),
             None => OnceLock::new(),
         };
         let config = Arc::new(config);
+        // The monitor reports the registry's conditions to a broker. A condition is a problem that `vltava cluster
+        // health` shows.
         let monitor = Monitor::start(&url, &config);
         Ok(Store {
             instance: Instance { id: u64::from_be_bytes(runtime::random_bytes()), url },
-            // The raiser lets the reader raise a condition, which is a problem that `vltava cluster health` shows.
+            // The raiser lets the reader raise conditions.
             reader: Reader::start(config.clone(), monitor.conditions.raiser()),
             monitor,
             reporter: Reporter::start("Schema Registry", config.client.clone()),

@@ -13,11 +13,11 @@ use vltava_client::{Admin, AdminConfig, ErrorCode};
 use crate::RegistryConfig;
 use crate::error::{Code, Result};
 
-/// Only requests write, and a trial write would fence the writer. So a failed write is reported for this long, unless a later
-/// one succeeds.
+/// How long a failed write is reported, unless a later one succeeds. The registry writes only for requests, and cannot
+/// test for recovery with a write of its own, which would fence the writer.
 const WRITE_FAILURE_LIFETIME: Duration = Duration::from_secs(60);
-/// The same for a failure that is not known to pass: a rejected write, or one that fails again after that time. It
-/// outlasts the wait of the alert.
+/// The same for a failure that may be permanent: a rejected write, or one that fails again after that time. It is
+/// longer than the time for which the monitoring alert on this condition waits before it fires.
 const LASTING_FAILURE_LIFETIME: Duration = Duration::from_secs(300);
 
 #[derive(Clone)]
@@ -93,9 +93,11 @@ pub(super) fn failing(topic: &str, operation: &str, cause: &str) -> Condition {
 }
 
 /// Raises a condition for each failed write, and clears it after a successful write or at the end of its lifetime.
+/// `raiser` holds the one condition, and `writes` has the last write if that has failed.
 async fn follow_writes(raiser: Raiser, mut writes: watch::Receiver<Option<FailedWrite>>) {
     let mut lifetime = WRITE_FAILURE_LIFETIME;
-    // The first failure since the last successful write.
+    // The time of the first failure since the last successful write. It outlasts the condition, so that failures of
+    // rare writes also count as lasting.
     let mut failing_since = None;
     loop {
         match timeout(lifetime, writes.changed()).await {
@@ -120,6 +122,7 @@ async fn follow_writes(raiser: Raiser, mut writes: watch::Receiver<Option<Failed
             Cause::Unavailable if has_lasted => LASTING_FAILURE_LIFETIME,
             Cause::Unavailable | Cause::Denied => WRITE_FAILURE_LIFETIME,
         };
+        // `raise_now` reports the condition at once, without waiting to see whether it lasts.
         raiser.raise_now(condition);
     }
 }

@@ -170,6 +170,8 @@ impl Task {
         let mut check_at = Instant::now();
 
         loop {
+            // A failed read resets `current`, but the published snapshot stays. So polling stops, and the periodic
+            // check reloads the topic. Before the first request, both are false and the task only waits.
             let follows = self.current.has_topic && self.current.is_loaded;
             let had_topic = self.published.borrow().has_topic;
             // A failure of the check or of the poll may be transient, so `raise` announces it only once it has lasted.
@@ -194,8 +196,9 @@ impl Task {
             }
 
             let outcome = Box::pin(self.catch_up(&waiting)).await;
-            // The client has retried for `REQUEST_TIMEOUT`, or the error cannot pass, so it is announced at once.
+            // The client has retried for `REQUEST_TIMEOUT`, or the error is permanent, so it is announced at once.
             self.note(&outcome, Raiser::raise_now);
+            // The next check would only repeat the attempt that has just failed, so it waits a full interval.
             if outcome.is_err() {
                 check_at = check_at.max(Instant::now() + CHECK_INTERVAL);
             }
@@ -217,7 +220,7 @@ impl Task {
         self.is_failing = outcome.is_err();
     }
 
-    /// After a failure it also does what a request does, so that the condition ends without one.
+    /// The periodic check. After a failure it also catches up, so that the condition ends without a request.
     /// `had_topic` is true if the published snapshot has a topic.
     async fn check(&mut self, had_topic: bool) -> Result<()> {
         if had_topic {
@@ -236,6 +239,7 @@ impl Task {
     async fn check_topic(&mut self) -> Result<()> {
         if self.current.has_topic {
             let admin = self.consumer()?.admin().within(FRESHNESS_TIMEOUT);
+            // The id is `None` if the topic does not exist, or if the cluster reports no ids.
             let id = topic::id(&admin, &self.config).await?;
             if id.zip(self.topic_id).is_some_and(|(new, old)| new != old) {
                 // The error that `discard` returns is not needed, because the reload follows below.

@@ -6,7 +6,8 @@ use super::store_failed;
 use crate::RegistryConfig;
 use crate::error::Result;
 
-/// Whether the topic exists. Fails if it could lose or reorder schemas.
+/// Whether the registry's topic exists. Fails if it has several partitions, which would leave the schemas without a
+/// total order. Unless `skips_topic_validation` is set, it also fails if retention could delete schemas.
 pub(super) async fn exists(admin: &Admin, config: &RegistryConfig) -> Result<bool> {
     let topic = &config.topic;
     let failed = |error| store_failed(format!("cannot describe the topic {topic}: {error}"));

@@ -80,8 +80,8 @@ impl Store {
         let attempts = self.write_with_retries(caller, origin, Arc::new(command));
         let outcome =
             tokio::time::timeout(WRITE_TIMEOUT, attempts).await.unwrap_or_else(|error| Err(timed_out(&error)));
-        // `attempt` and `write_here` report the successes, because a command that writes nothing says nothing about the
-        // topic.
+        // `written` gives the outcome to the monitor of the topic's health. `attempt` and `write_here` report the
+        // successes, because a command that writes nothing says nothing about the topic.
         if outcome.is_err() {
             self.monitor.written(&outcome);
         }
@@ -118,26 +118,30 @@ impl Store {
 
     /// One attempt: forwards the command to the announced writer, or else becomes the writer and commits it. `Fenced`
     /// makes the caller try again.
+    /// `caller` is the authenticated client, and `origin` is its user, address and client name for the change history.
     async fn attempt(
         &self,
         caller: &Caller,
         origin: &Origin,
         command: &Arc<Command>,
     ) -> std::result::Result<Value, Failure> {
-        // A command that fails or writes nothing needs neither the writer nor the topic.
+        // The snapshot has the state from the topic's records, and the writer and the cluster of the last announcement.
+        // A command that fails or writes nothing on this state needs neither the writer nor a write to the topic.
         let Snapshot { state, writer, writer_cluster, .. } = self.reader.latest().await?;
         let decision = self.decide(&state, command).await?;
         if decision.records.is_empty() {
             return Ok(decision.response);
         }
 
-        // Earlier versions announce no cluster. Taking over from them is safe wherever they run.
         let own_cluster = self.own_cluster().await?;
         // A mirrored topic has the announcements of another cluster's writer, which must never get this cluster's
-        // writes.
+        // writes. Earlier versions announce no cluster. Taking over from them is safe wherever they run, so only a
+        // registry that is not eligible to be the writer forwards to them.
         let is_local = writer_cluster.map_or(!self.config.is_writer_eligible, |id| *id == *own_cluster);
         let other_writer = writer.as_ref().filter(|writer| is_local && **writer != self.instance);
         let forwarding_error = match other_writer {
+            // The inner result is the writer's response. After the outer error there is none, and this registry takes
+            // over if it is eligible.
             Some(other_writer) => match self.forward(other_writer, caller, origin, command).await {
                 Ok(outcome) => {
                     self.monitor.written(&outcome);
@@ -148,6 +152,8 @@ impl Store {
             None => None,
         };
 
+        // The lock admits one write at a time. The topic is read again, because the forwarding and the wait for the
+        // lock take time.
         let mut producer = self.producer.lock().await;
         let latest = self.reader.latest().await?;
         // Another registry has announced itself meanwhile. Try again with that one, instead of fencing it.
@@ -155,6 +161,7 @@ impl Store {
             return Err(Failure::Fenced);
         }
 
+        // This registry is the writer only if it has a producer and the last announcement is its own.
         if producer.is_none() || latest.writer.as_ref() != Some(&self.instance) {
             if !self.config.is_writer_eligible {
                 let unknown =
@@ -184,7 +191,8 @@ impl Store {
         Ok(self.cluster_id.get_or_init(|| id).as_str())
     }
 
-    /// The records that a command writes on this state, and its response. It does no I/O.
+    /// The records that a command writes on this state, and its response. It does no I/O, and runs off the async
+    /// threads.
     async fn decide(&self, state: &Arc<State>, command: &Arc<Command>) -> Result<Decision> {
         let state = state.clone();
         let defaults = self.config.defaults;

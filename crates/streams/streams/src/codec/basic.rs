@@ -119,8 +119,8 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
     }
 
     fn encode(&self, field: &Field, value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
-        // A store relies on `reads_back` and does not decode its values as a test, so each of them is read back here.
-        // Other values are read back only if they contain something that JSON may lose.
+        // `reads_back` promises that `decode` accepts all that is written here, so a store does not test that itself.
+        // Each stored value is therefore read back here, and any other only if JSON may lose a part of it.
         let is_stored_value = field.store.is_some() && !field.is_key;
         round_trip::encode(
             value,

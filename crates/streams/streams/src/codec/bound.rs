@@ -21,6 +21,7 @@ impl<T: 'static> SharedCodec<T> {
     pub fn bound(&self, field: Field) -> Serde<T> {
         let check = match field.store {
             Some(_) if field.is_key => Check::Key(Arc::new(KEY_TESTS.into())),
+            // `reads_back` is true if the codec is certain to decode all that it encodes, so that it needs no check.
             Some(_) if !self.0.reads_back() => Check::Value,
             _ => Check::None,
         };
@@ -116,8 +117,11 @@ impl<T: 'static> Serde<T> {
         }
     }
 
-    /// Fails if two decoded copies of a key have different bytes, as hash maps with random seeds do. A store could not
-    /// find such a key again. A key that cannot be copied passes.
+    /// Decodes and encodes the key in `bytes` twice, and fails if the two results differ, as they can for hash maps
+    /// with random seeds. A store looks keys up by their bytes, and could not find such a key again.
+    ///
+    /// A key that cannot be decoded or encoded again passes. Each pass counts `remaining` down, and the caller stops
+    /// testing at zero, so that only the first keys pay for the test.
     #[cold]
     fn check_key(&self, bytes: &[u8], remaining: &AtomicIsize) -> Result<(), CodecError> {
         let copy = || {
@@ -133,8 +137,8 @@ impl<T: 'static> Serde<T> {
         let problem = format!(
             "the key codec of store {store} gives equal keys different bytes; use a `BTreeMap` or a `BTreeSet`"
         );
-        // The codec is at fault and not the record. `Unavailable` stops the task, so that the error handler cannot skip
-        // it.
+        // The codec is at fault and not the record. `Unavailable` stops the task, whereas the application's error
+        // handler could skip the record after an ordinary error.
         Err(CodecError::Unavailable(problem.into()))
     }
 

@@ -26,8 +26,10 @@ const AMOUNT_PLACES: i64 = 2;
 /// The position of a number, and the nearest float.
 type Number = (Range<usize>, f64);
 
-/// Fails if `value`, which was read from `json`, has zero for another number, or has a rounded number in a place whose
-/// type is not a float.
+/// Fails if decoding `json` into `value` has silently changed a number: a tiny one has become zero, or a long one was
+/// rounded in a `serde_json::Value`. A field of a float type may round, because its type asks for that.
+///
+/// A number is *long* if it fits neither a 64-bit integer nor an `f64`, and *tiny* if it becomes zero in an `f32`.
 pub(super) fn check<T: Serialize + DeserializeOwned>(json: &[u8], value: &T) -> Result<(), CodecError> {
     // Most records have no number that could be affected, and need no scan.
     if !has_long_digit_run(json) && !has_negative_exponent(json) {
@@ -38,11 +40,12 @@ pub(super) fn check<T: Serialize + DeserializeOwned>(json: &[u8], value: &T) -> 
     if long.is_empty() && tiny.is_empty() {
         return Ok(());
     }
-    // The floats that the decoded value really holds, and its number of zeros.
+    // The floats that the decoded value holds, by their bits: `untyped` has those in a `serde_json::Value`, and
+    // `wrapped` those whose type a wrapper hides. Zeros are only counted.
     let floats = round_trip::floats(value);
 
-    // A tiny number was lost if the value has fewer zeros once each is replaced with one that an `f32` holds. If the
-    // replaced text cannot be read, the loss is assumed.
+    // The text is decoded again with `PROBE_FRACTION` in place of each tiny number. If that gives fewer zeros, a tiny
+    // number was lost. If that text cannot be decoded, the loss is assumed.
     if let Some((at, _)) = tiny.first()
         && floats.zeros > 0
         && probe::<T>(&text, &tiny, PROBE_FRACTION).is_none_or(|other| round_trip::floats(&other).zeros < floats.zeros)
@@ -55,8 +58,8 @@ pub(super) fn check<T: Serialize + DeserializeOwned>(json: &[u8], value: &T) -> 
 
     // A long number whose float is in a `serde_json::Value` was rounded there.
     let untyped = long.iter().find(|(_, float)| floats.untyped.contains(&float.to_bits())).cloned();
-    // A wrapper, such as an untagged enum, hides whether the type is a float or a `serde_json::Value`. Only the latter
-    // keeps both probe integers.
+    // A wrapper, such as an untagged enum, hides whether the type is a float or a `serde_json::Value`. So each probe
+    // integer is decoded in place of the wrapped numbers and written again. Only a `serde_json::Value` keeps both.
     long.retain(|(_, float)| floats.wrapped.contains(&float.to_bits()));
     let keeps_probe = |integer: &str| {
         let written = probe::<T>(&text, &long, integer).and_then(|other| serde_json::to_string(&other).ok());
@@ -83,8 +86,8 @@ fn probe<T: DeserializeOwned>(text: &str, numbers: &[Number], replacement: &str)
     serde_json::from_str(&(changed + &text[copied..])).ok()
 }
 
-/// It has no branches, so that the compiler can vectorize it.
 /// Whether a digit is followed by `e-` or `E-`. Setting the bit 0x20 turns a letter into lower case.
+/// It has no branches, so that the compiler can vectorize it.
 fn has_negative_exponent(json: &[u8]) -> bool {
     let from = |start: usize| json.get(start..).unwrap_or_default();
     json.iter().zip(from(1)).zip(from(2)).fold(false, |found, ((digit, letter), sign)| {
@@ -92,9 +95,8 @@ fn has_negative_exponent(json: &[u8]) -> bool {
     })
 }
 
-/// Reads few of the bytes of most records.
-/// Whether `LONG_NUMBER_BYTES` digits or points follow each other. Such a run covers a multiple of that length, so only
-/// those positions are tested.
+/// Whether `LONG_NUMBER_BYTES` digits or points follow each other. Such a run includes a position that is a multiple of
+/// that length, so only those positions are tested, and most bytes are never read.
 fn has_long_digit_run(json: &[u8]) -> bool {
     let is_digit = |byte: &&u8| matches!(**byte, b'0'..=b'9' | b'.');
     (0..json.len()).step_by(LONG_NUMBER_BYTES).any(|at| {

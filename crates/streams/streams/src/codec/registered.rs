@@ -136,8 +136,9 @@ impl Registered {
     /// Finds the schema whose id the bytes start with, and returns it with the payload. Blocks for a request if the
     /// schema is not cached.
     fn open<'a>(&self, bytes: &'a [u8]) -> Result<formats::Payload<'a>, CodecError> {
+        // `fetch` puts the schema into the decoder's cache, where the next iteration finds it.
         loop {
-            // `None` means that no header has the schema's id.
+            // The argument `None` stands for a header with the schema's id, which a codec does not see.
             let id = match self.decoder.open_cached(bytes, None).map_err(CodecError::invalid)? {
                 Lookup::Ready(payload) => return Ok(payload),
                 Lookup::Missing(id) => id,
@@ -147,7 +148,8 @@ impl Registered {
                 let decoder = decoder.clone();
                 async move { decoder.fetch(id).await }
             }));
-            // An unknown or invalid schema is the record's fault. Any other error could hit a valid record.
+            // An unknown or invalid schema is the record's fault, so the error handler may skip it. Any other error
+            // could hit a valid record, so it stops the task.
             fetched.map_err(|error| match error {
                 Error::UnknownSchema(_) | Error::InvalidSchema(_) => CodecError::invalid(error),
                 error => stop(error),
@@ -159,7 +161,8 @@ impl Registered {
 impl<T: Serialize + DeserializeOwned> Codec<T> for Registered {
     fn encode(&self, field: &Field, value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
         let writer = self.writer(field)?;
-        // Only a value that the format may change is read back here. A store decodes its values as a test itself.
+        // Only a value that the format may change is decoded again here as a test. A store runs that test on its
+        // values itself.
         let always_reads = false;
         round_trip::encode(
             value,

@@ -15,9 +15,10 @@ use super::CodecError;
 /// serde_json reads 127 levels, and an enum variant takes up to two.
 const SAFE_DEPTH: u32 = 60;
 
-/// Appends the bytes of `value` to `out`. With `always_reads`, every value is read back.
-/// Otherwise only a value with a risk is, which is a construct that a format may lose. `write` and `read` are the
-/// format's serializer and deserializer.
+/// Appends the bytes of `value` to `out`, and fails if they would not be read back as the same value. That is tested
+/// only for a value with a risk, which is a construct that a format may lose, such as NaN. With `always_reads` it is
+/// tested for every value, which a codec uses to guarantee that a store can decode its values. `write` and `read` are
+/// the format's serializer and deserializer.
 pub(super) fn encode<T: Serialize>(
     value: &T,
     out: &mut Vec<u8>,
@@ -28,6 +29,7 @@ pub(super) fn encode<T: Serialize>(
     let start = out.len();
     let original = Summary::default();
     let copy = Summary::default();
+    // The adapter fills in the checksum and the risk of `original` while the value is written.
     write(&original.root().observe(value), out)?;
     if !always_reads && original.risk.get().is_none() {
         return Ok(());
@@ -42,6 +44,7 @@ pub(super) fn encode<T: Serialize>(
         }
         Ok(()) => "would be read back as another value".to_owned(),
         Err(CodecError::Invalid(error)) => format!("could not be read back ({error})"),
+        // Other errors say nothing about the value.
         Err(error) => return Err(error),
     };
     out.truncate(start);
@@ -56,13 +59,14 @@ pub(super) struct Floats {
     pub untyped: BTreeSet<u64>,
     /// The bits of those whose type a wrapper hides, such as an untagged enum.
     pub wrapped: BTreeSet<u64>,
+    /// The number of floats that are zero, which are in neither set. It reveals tiny numbers that were rounded to zero.
     pub zeros: usize,
 }
 
 /// Collects the floats of a value by serializing it, and discards the output.
 pub(super) fn floats<T: Serialize>(value: &T) -> Floats {
     let summary = Summary { floats: Some(RefCell::default()), ..Summary::default() };
-    // The type of an input need not be writable.
+    // A type that is only read may fail to serialize, so the error is ignored. The floats up to that point count.
     let _ = serde_json::to_writer(std::io::sink(), &summary.root().observe(value));
     summary.floats.unwrap_or_default().into_inner()
 }

@@ -149,8 +149,10 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
         initial: Initializer<A>,
         aggregator: Arc<dyn Aggregator<K, A>>,
     ) {
-        // `partition` has already named the repartition topic, so this name is not used.
+        // `partition` was called before, and this returns the stream that it has cached. So the name is not used.
         let stream = self.stream.partitioned("");
+        // The stream of late records becomes a child of the aggregate's node. Its port passes a record on to the
+        // operators that read that stream.
         let late = self.late.as_ref().map(|(late_node, port)| {
             stream.topology.add_parent(*late_node, node);
             port.clone()
@@ -159,8 +161,8 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
         let add = self.add.clone();
         // The codec is needed only to recognize null values, and only if those are dropped.
         let codec = aggregator.drops_null_values().then(|| self.stream.value.clone());
-        // `with_buffer` lends a reusable buffer, here for the encoded key. `drop_record` counts and logs a record with
-        // a null key or value.
+        // The closure runs for each record of the stream. `with_buffer` lends a reusable buffer, here for the encoded
+        // key. `drop_record` counts and logs a record with a null key or value. `encode` returns `None` for a null key.
         stream.connect(move |cx, key, value| {
             cx.with_buffer(|cx, buffer| {
                 if codec.as_ref().is_some_and(|codec| codec.is_null(value)) {
@@ -199,7 +201,8 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
                     // Another window already has the record, so skipping it would leave the windows inconsistent. The
                     // task stops.
                     Some(error) if was_added.get() => return Err(cx.fatal(FailureKind::Process, error)),
-                    // Nothing has changed, so the error handler may skip the record.
+                    // Nothing has changed, so `fail` lets the application's error handler decide, which may skip the
+                    // record.
                     Some(error) => return cx.fail(FailureKind::Process, error),
                     None if is_in_time => return Ok(()),
                     None => {}
@@ -248,6 +251,7 @@ impl<K: Data, A: Data> Aggregation<K, A> {
         let options = options.of_operator("aggregate");
         let node = self.add_node("aggregate", &options.name);
         let codecs = self.topology.store_codecs(&options.name, self.key.clone(), value);
+        // `writer` writes the table's rows, and is the aggregator without windows that is implemented below.
         let (table, writer) = stored_table(&self.topology, node, &options, codecs);
         self.connect(node, &table.key, writer);
         table

@@ -40,7 +40,7 @@ impl<K: Data, R: Data> Calls<K, R> {
         cx.pending_calls += 1;
     }
 
-    /// Polls the running calls, and emits the finished ones at the front of the queue.
+    /// Polls the running calls, and emits the finished ones at the front of the queue. An error stops the task.
     fn poll(&self, cx: &mut Context, queue: &mut VecDeque<Call<K, R>>) -> Flow {
         loop {
             for call in queue.iter_mut().take(self.concurrency).filter(|call| call.result.is_none()) {
@@ -62,6 +62,7 @@ impl<K: Data, R: Data> Calls<K, R> {
                 // The operator stops being saturated when the queue falls below `concurrency`.
                 cx.saturated_operators -= usize::from(queue.len() + 1 == self.concurrency);
                 cx.pending_calls -= 1;
+                // `fail` passes a call's error to the error handler, and returns `Ok` if that skips the record.
                 cx.with_record(&mut record, |cx| match result {
                     Ok(value) => self.next.send(cx, &key, &value),
                     Err(error) => cx.fail(FailureKind::Process, error),
@@ -89,6 +90,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         let topology = &self.topology;
         let output = self.child("map-values-async");
         if concurrency == 0 {
+            // This only records the mistake, which the topology's validation reports.
             topology.reject("`map_values_async` needs a concurrency of at least 1".to_owned());
         }
         // A slot is a value of which each task has its own copy. The task runs the `Poll` hook while calls are pending.

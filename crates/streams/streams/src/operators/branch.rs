@@ -10,8 +10,11 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         &self,
         matches: impl Fn(&K, &V) -> bool + Send + Sync + 'static,
     ) -> (Stream<K, V, P>, Stream<K, V, P>) {
+        // Both results are new nodes of the topology. The values do not change, so both keep the codec that has read
+        // them, by which later operators recognize null values. A stream has no key codec.
         let (matching, rest): (Self, Self) = (self.child_with_values("branch"), self.child_with_values("branch-rest"));
-        // The result of `matches` is the index: false selects the rest.
+        // A port passes a stream's records to its operators, and `connect` adds the closure to this stream's port. The
+        // result of `matches` is the index: false selects the rest.
         let ports = [rest.port.clone(), matching.port.clone()];
         self.connect(move |cx, key, value| ports[usize::from(matches(key, value))].send(cx, key, value));
         (matching, rest)

@@ -37,6 +37,7 @@ impl<K: Data, A: Data> Cogroup<K, A> {
     ) -> Cogroup<K, A> {
         // `owns` checks that both streams belong to one topology, and records a topology error otherwise.
         if self.0.topology.owns(&stream.stream.topology) {
+            // `late` would be the stream that gets records for closed windows, which a cogroup does not have.
             self.0.inputs.push(Arc::new(StreamInput { stream: stream.clone(), add: adder(add), late: None }));
         }
         self

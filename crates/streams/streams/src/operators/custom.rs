@@ -32,7 +32,8 @@ impl<K, V> Downstream<'_, K, V> {
 
 impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
     /// Replaces each record with those that `run` forwards. An error goes to the [`ErrorHandler`](crate::ErrorHandler).
-    /// The topology's description shows the operator only if it has a `name`.
+    /// The topology's description shows the operator only if it has a `name`. The result is marked `Rekeyed`, because
+    /// `run` may change the keys.
     pub fn operator<K2: Data, V2: Data>(
         &self,
         name: Option<&'static str>,
@@ -40,11 +41,13 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
     ) -> Stream<K2, V2, Rekeyed> {
         // Without a name, the output belongs to this stream's node.
         let output = name.map_or_else(|| Stream::of(&self.topology, self.node), |name| self.child(name));
+        // `pipe` calls the closure for each record of this stream. `next` is the input of the operators after `output`.
         self.pipe(output, move |cx, key, value, next| {
             let mut downstream = Downstream { cx, next, result: Ok(()) };
             let returned = run(key, value, &mut downstream);
             // A downstream error stops the task, and takes precedence over the error of `run`.
             downstream.result?;
+            // `fail` passes the error to the error handler, and returns `Ok` if that skips the record.
             returned.or_else(|error| cx.fail(FailureKind::Process, error))
         })
     }

@@ -11,7 +11,9 @@ use crate::{Data, Materialized, Topology};
 /// A sweep reads the whole store, so it runs at most this often in one time to live.
 const MAX_SWEEPS: i64 = 8;
 
-/// Adds the hooks that delete expired rows, if the store has a time to live.
+/// Adds the hooks that delete expired rows, if the store has a time to live. A hook is a callback that a task runs for
+/// the operator `node` on an event. `writer` updates the table's rows. All times are milliseconds of stream time, the
+/// highest record timestamp that the task has seen.
 pub(super) fn register<K: Data, V: Data>(
     topology: &Topology,
     node: NodeId,
@@ -20,14 +22,16 @@ pub(super) fn register<K: Data, V: Data>(
 ) {
     let Some(time_to_live) = options.time_to_live else { return };
     if options.history.is_some() {
+        // `reject` only records the mistake, which the validation of the topology reports later.
         topology.reject(format!(
             "store {} is versioned, so its rows cannot expire; remove one of the options",
             options.name
         ));
     }
 
-    // `writer.expiring` lists the rows that expire as soon as the current record is processed. Each of these events
-    // comes after a record, so the first one deletes them.
+    // `writer.expiring` lists the rows that expire as soon as the current record is processed, unless it renews them.
+    // The first of these events after that record deletes them: the end of its processing (`StreamTime`), the next
+    // record, or a flush of the caches.
     for event in [Hook::BeforeRecord, Hook::StreamTime, Hook::Flush] {
         let writer = writer.clone();
         topology.hook(node, event, move |cx| delete_expiring(cx, &writer, cx.stream_time - time_to_live));

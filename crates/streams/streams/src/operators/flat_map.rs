@@ -74,13 +74,16 @@ impl<K, V> ValueEmitter<'_, K, V> {
 }
 
 impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
-    /// Replaces each record with the records that `expand` emits.
+    /// Replaces each record with the records that `expand` emits. The result is `Rekeyed`, because its keys may differ
+    /// from those by which the input was partitioned.
     pub fn flat_map<K2: Data, V2: Data>(
         &self,
         expand: impl Fn(&K, &V, &mut Emitter<'_, K2, V2>) + Send + Sync + 'static,
     ) -> Stream<K2, V2, Rekeyed> {
         // Each task keeps the last emitted key and value in this slot, so that `emit_ref` can reuse their memory.
         let scratch = self.topology.slot();
+        // `child` adds a node to the topology. `pipe` calls the closure for each input record, with the task's context
+        // and the port `next`, which passes a record to the operators downstream.
         self.pipe(self.child("flat-map"), move |cx, key, value, next| {
             cx.with_state(scratch, |cx, scratch| {
                 let mut emitter = Emitter { output: Output { cx, next, result: Ok(()) }, scratch };

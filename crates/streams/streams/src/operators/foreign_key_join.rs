@@ -91,6 +91,7 @@ struct LeftSide<K, V, K2, R, O> {
     left: Codecs<K, V>,
     right: Codecs<K2, R>,
     subscriptions: TopicId,
+    /// Each task has its own value, which `cx.state` returns.
     pending: Slot<Pending>,
     is_left_join: bool,
     foreign_key: ForeignKey<K, V, K2>,
@@ -262,7 +263,7 @@ impl<K2: Data, R: Data> RightSide<K2, R> {
         let subscribes = matches!(subscription.instruction, AlwaysRespond | RespondIfPresent);
         let mut row = None;
         // The record's key is the foreign key. It is null for a row of a left join that has none, and nothing is stored
-        // then.
+        // then. An unsubscription puts `None`, which deletes the entry.
         if let Some(key) = record.key {
             cx.put(self.store, &subscription_key(key, subscription.primary_key), record.value.filter(|_| subscribes))?;
             row = self.view.get(cx, &self.codecs.key.decode(key)?, i64::MAX)?;
@@ -358,7 +359,8 @@ impl<K: Data, V: Data> Table<K, V> {
         self.foreign_key_join(other, names.into(), kind == JoinKind::Left, Box::new(foreign_key), Box::new(join))
     }
 
-    /// Builds the join: its two internal topics, the right side with the subscription store, and the left side.
+    /// Builds the join: its two internal topics, the right side (`other`) with the subscription store, and the left
+    /// side (`self`). It needs the value codecs of both tables, to hash the left rows and to send the right ones.
     fn foreign_key_join<K2: Data, R: Data, O: Data>(
         &self,
         other: &Table<K2, R>,
@@ -377,14 +379,16 @@ impl<K: Data, V: Data> Table<K, V> {
 
         // This records a topology error if the tables belong to different topologies.
         topology.owns(&other.topology);
-        // The left side needs a row's old value to leave its old foreign key.
+        // The left side needs a row's old value to leave its old foreign key. The right side reads rows by their key.
         self.require(Need::OldValues, OPERATOR);
         other.require(Need::Lookups, OPERATOR);
-        // A subscription must not see a cached row whose change is yet to come: the join would miss a tombstone.
+        // A subscription must not see a cached row whose change is yet to come: the join would miss a tombstone. So
+        // `EveryUpdate` makes the caches of both tables hold no change back.
         other.view.require(Need::EveryUpdate);
         self.view.require(Need::EveryUpdate);
 
-        // The topics get no explicit partition count (`None`).
+        // The topics get no explicit partition count (`None`). `add_join` below requires equal counts of a node's
+        // parents, so the subscriptions get that of the right table, and the responses that of the left.
         let (subscriptions, _) = topology.repartition_topic(&format!("{}-topic", names.subscriptions), None);
         let (responses, _) = topology.repartition_topic(&format!("{}-topic", names.responses), None);
         let right = Codecs { key: other.key.clone(), value: right_value };
@@ -400,6 +404,7 @@ impl<K: Data, V: Data> Table<K, V> {
         let shared = side.clone();
         let source = RawSource(move |cx: &mut Context, record: &RecordRef<'_>| shared.on_subscription(cx, record));
         topology.add_source(subscription_source, subscriptions, Arc::new(source));
+        // `connect` adds a handler for each change of the table.
         other.connect(move |cx, key, change| side.on_change(cx, key, change));
 
         // The left side reads the responses in the tasks of the left table. The result has neither a store nor a codec.
@@ -409,6 +414,7 @@ impl<K: Data, V: Data> Table<K, V> {
         let view = self.view.clone();
         // These values are only hashed or decoded. `unstored` leaves out the checks for bytes that enter a store.
         let left = Codecs { key: self.key.clone(), value: left_value.unstored() };
+        // The port passes the result's changes on to the operators that follow.
         let next = table.port.clone();
         let right = Codecs { value: right.value.unstored(), ..right };
         let pending = topology.slot();

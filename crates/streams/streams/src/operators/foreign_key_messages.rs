@@ -15,9 +15,12 @@ pub(super) type Hash = [u8; 16];
 /// What the right side does with a subscription.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Instruction {
+    /// Removes the subscription, and sends no response.
     Unsubscribe = 0,
     UnsubscribeAndRespondNull = 1,
+    /// Stores the subscription, and responds even if there is no right row.
     AlwaysRespond = 2,
+    /// Stores the subscription, and responds only if there is a right row.
     RespondIfPresent = 3,
 }
 

@@ -73,7 +73,8 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         self.look_up_global(table, select, move |value, row| Some(join(value, row)))
     }
 
-    /// Builds both joins. `join` returns `None` if the record has no result.
+    /// Builds the inner and the left join. `select` returns the foreign key, which may be null, and then no row is
+    /// looked up. `join` returns `None` if the record has no result.
     fn look_up_global<K2: Data, R: Data, G: Nullable<K2>, O: Data>(
         &self,
         table: &GlobalTable<K2, R>,
@@ -81,7 +82,10 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         join: impl Fn(&V, Option<&R>) -> Option<O> + Send + Sync + 'static,
     ) -> Stream<K, O, P> {
         let view = table.view.clone();
+        // `is_null` tests whether a value was read as null.
         let is_null = self.null_test();
+        // `child` adds the join's node to the topology. `pipe` runs the closure for each record, and `next` is its
+        // output.
         self.pipe(self.child("global-join"), move |cx, key, value, next| {
             if is_null(value) {
                 return cx.drop_record();

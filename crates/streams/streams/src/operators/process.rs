@@ -275,6 +275,7 @@ impl<K, V, T: Processor<K, V>> Operator<K, V, T> {
     /// Calls a method of the task's processor. Returns the method's own error inside the result.
     /// The outer error stops the task: it is a downstream operator's error, or a `TaskError` from the method.
     fn call(&self, cx: &mut Context, method: Method<'_, T, T::Key, T::Value>) -> Flow<Option<BoxError>> {
+        // `headers` is a reused scratch buffer.
         cx.with_buffer(|cx, headers| {
             // The processor may change the headers for its own results. They are restored afterwards for the other
             // operators.
@@ -364,12 +365,15 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         create: impl Fn() -> T + Send + Sync + 'static,
     ) -> Stream<T::Key, T::Value, Rekeyed> {
         let topology = &self.topology;
+        // This adds the processor's node to the topology, and returns the stream of its results.
         let output = self.child("process");
+        // A store's handle wraps its id.
         let (node, stores): (_, Vec<_>) = (output.node, stores.iter().map(|store| store.handle().0).collect());
         for store in stores.iter() {
             topology.connect_store(node, *store);
         }
 
+        // All tasks share the operator. A slot gives each task a value of its own, here its processor and its timers.
         let operator = Arc::new(Operator {
             create: Box::new(create),
             instance: topology.slot(),
@@ -387,6 +391,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
             closed.close(cx);
             Ok(())
         });
+        // This handler receives each record of the input stream.
         self.connect(move |cx, key, value| {
             operator.call_with_handler(cx, &|processor, cx| processor.process(cx, key, value))
         });

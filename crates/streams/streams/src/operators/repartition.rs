@@ -51,16 +51,22 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
     pub(super) fn through(&self, options: Repartition, key: SharedCodec<K>, value: SharedCodec<V>) -> Stream<K, V> {
         let topology = &self.topology;
         if options.partitions.is_some_and(|partitions| partitions < 1) {
+            // This only records the mistake, which the topology's validation reports.
             topology.reject(format!("repartition {} needs at least one partition", options.name));
         }
+        // `topic` is the topic's id in the topology, and `name` is its full name.
         let (topic, name) = topology.repartition_topic(&format!("{}-repartition", options.name), options.partitions);
-        // A left or outer join that is added later sets this flag, so it is read for each record.
+        // `add_sink` records that the new node writes the topic. A left or outer join that is added later sets the
+        // returned flag, because it also needs the records with null keys. So the flag is read for each record.
         let keeps_null_keys = topology.add_sink(topology.add_node("sink", &[self.node]), topic);
         let sink = Sink { topic, codecs: topology.written_codecs(&name, key, value.clone()) };
         let mut output = Stream::of(topology, topology.add_node("source", &[]));
+        // A stream has no codec for its keys. It keeps that of its values only so that later operators can recognize
+        // null values.
         output.value_codec = Some(value);
         // The records keep the timestamps with which they were written, so the extractor is empty.
         topology.read_into(&output, topic, sink.codecs.clone(), Extractor::default());
+        // The closure runs for each record of this stream. `drop_record` counts and logs the drop.
         self.connect(move |cx, key, value| {
             if sink.codecs.key.codec.is_null(key) && !keeps_null_keys.load(Relaxed) {
                 return cx.drop_record();

@@ -15,6 +15,7 @@ pub(super) struct SessionAggregator<K, A> {
     pub state: Arc<WindowState<K, A>>,
     pub gap: i64,
     pub initial: Initializer<A>,
+    /// The user's function that adds a session's aggregate to the new one. Session windows always have it.
     pub merge: Option<Adder<K, A, A>>,
 }
 
@@ -24,9 +25,11 @@ impl<K: Data, A: Data> Aggregator<K, A> for SessionAggregator<K, A> {
     }
 
     /// Merges the record and the sessions within its gap into one session. Returns false if that session is already
-    /// closed. `fold` applies the record, and returns false if the user's aggregator has failed.
+    /// closed, so that the record is late. `key_bytes` is the serialized key, to which each write appends a session's
+    /// bounds. `fold` applies the record, and returns false if the user's aggregator has failed.
     fn add(&self, cx: &mut Context, key: &K, key_bytes: &mut Vec<u8>, fold: Fold<'_, A>) -> Flow<bool> {
         let timestamp = cx.timestamp();
+        // This advances the stream time to the record's timestamp.
         let close_time = self.state.advance(cx);
         let writer = &self.state.writer;
         // In a session store, an entry's `time` is the session's end, and its `discriminator` is the start. These are
@@ -52,19 +55,22 @@ impl<K: Data, A: Data> Aggregator<K, A> for SessionAggregator<K, A> {
             cx.at(end, |cx| writer.write(cx, key_bytes, Some(&window), new, old))
         };
 
+        // With `reduce`, there is no initial value, so `aggregate` is an `Option`.
         let mut aggregate = (self.initial)();
         let mut replaced = None;
         let merge = |value: &A| self.merge.as_ref().map_or(Ok(()), |merge| merge(&mut aggregate, key, value));
         let merged = values.iter().try_for_each(merge);
-        // After a failure, the sessions stay as they are. The caller reports a failure of `fold`. The record has still
-        // advanced the stream time, and is not late.
+        // After a failure, the sessions stay as they are. The caller reports a failure of `fold`, and `cx.fail` lets
+        // the error handler skip the record or stop the task. The record has still advanced the stream time, and is not
+        // late.
         if merged.is_err() || !fold(&mut aggregate) {
             merged.or_else(|error| cx.fail(FailureKind::Process, error))?;
             return self.state.emit_closed(cx, close_time).map(|()| true);
         }
 
         for (session, value) in sessions.iter().zip(values) {
-            // A session of one millisecond that keeps its bounds is updated. Every other one is deleted first.
+            // As in Kafka Streams, each merged session is deleted first. The exception is `start == end`: the only
+            // possible session then has these same bounds, and is updated with its value as the old one.
             if start == end {
                 replaced = Some(value);
             } else {
@@ -74,6 +80,7 @@ impl<K: Data, A: Data> Aggregator<K, A> for SessionAggregator<K, A> {
         }
 
         write(cx, (start, end), aggregate.as_deref(), replaced.as_ref())?;
+        // If the operator emits only final results, this emits the sessions that have closed since the last call.
         self.state.emit_closed(cx, close_time)?;
         Ok(true)
     }

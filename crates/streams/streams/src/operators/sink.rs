@@ -29,6 +29,7 @@ impl<K: Data, V: Data> Sink<K, V> {
         let written = cx.with_buffers(|cx, key_buffer, value_buffer| {
             let key = key_serde.encode(key, key_buffer)?;
             let value = value_serde.encode_option(value, value_buffer)?;
+            // `partition_key` is the part of the key that chooses the partition. It leaves out a windowed key's window.
             let route = route.unwrap_or_else(|| Route::of_key(key.map(|key| key_serde.codec.partition_key(key))));
             cx.send(self.topic, route, key, value)
         });
@@ -56,20 +57,24 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         self.connect(move |cx, key, value| sink.write(cx, key, Some(value), Some(Route::Hash(partition(key, value)))));
     }
 
-    /// Writes each record to the topic that `choose` names. The codecs are not [prepared](Codec::prepare).
+    /// Writes each record to the topic that `choose` names. The topics are unknown at the start, so the codecs are not
+    /// [prepared](Codec::prepare): none can register its schema before records are processed.
     pub fn to_topics(
         &self,
         key: impl Codec<K>,
         value: impl Codec<V>,
         choose: impl Fn(&K, &V) -> String + Send + Sync + 'static,
     ) {
+        // The node shows the sink in the topology. Unlike in `Sink::external`, it is linked to no topic.
         self.topology.add_node("dynamic-sink", &[self.node]);
         let key_codec = SharedCodec::new(key);
         let value_codec = SharedCodec::new(value);
         self.connect(move |cx, key, value| {
-            // The task gives each topic that it has not seen before an id.
+            // `cx` is the context of the task that runs this handler. It gives each new topic an id, and fails if there
+            // are too many.
             let topic = cx.intern_topic(&choose(key, value))?;
-            // A codec can depend on the topic, so both are bound again for each record.
+            // A codec can depend on the topic, for example to find its schema. So both are bound for each record to a
+            // `Field`, which names the topic and says that the bytes are written there and kept in no state store.
             let field_for =
                 |is_key| Field { topic: cx.topic_name(topic).clone(), is_key, is_written: true, store: None };
             let codecs = Codecs { key: key_codec.bound(field_for(true)), value: value_codec.bound(field_for(false)) };

@@ -1,5 +1,5 @@
-//! Sliding windows (KIP-450). A window is `[start, start + difference]`, and is open while its end is at or after the
-//! close time.
+//! Sliding windows (KIP-450). A window is `[start, start + difference]`, where `difference` is the largest time between
+//! two of its records. It is open while its end is at or after the close time.
 //!
 //! A record at `t` defines its left window, which ends at `t`, and its right window, which starts at `t + 1` and exists
 //! only once it holds a record. The timestamp of a window is that of its latest record.
@@ -27,16 +27,19 @@ impl<K: Data, A: Data> Aggregator<K, A> for SlidingAggregator<K, A> {
     }
 
     /// Adds the record to its open windows, and creates those that it defines. Returns false if no window has taken it.
+    /// The store needs only the encoded `key`, so the decoded one is unused. `fold` applies the record to an aggregate.
     fn add(&self, cx: &mut Context, _: &K, key: &mut Vec<u8>, fold: Fold<'_, A>) -> Flow<bool> {
         let time = cx.timestamp();
+        // This advances the stream time to the record. The close time trails the stream time by the delay in which late
+        // records are still accepted.
         let close_time = self.state.advance(cx);
         let difference = self.difference;
         // Even the last window that could contain the record is closed.
         if time + difference < close_time {
             return Ok(false);
         }
-        // This range has the windows that contain the record, its right window, and the earlier ones that can overlap
-        // its left window.
+        // These are the key's windows that start in this range: those that contain the record, its right window, and
+        // the earlier ones that overlap its left window, from which that window may get its first aggregate.
         let windows = cx.store(self.state.store)?.fetch(key, time - 2 * difference, time + 1)?;
         let state = &*self.state;
         let mut step = Step {
@@ -51,12 +54,14 @@ impl<K: Data, A: Data> Aggregator<K, A> for SlidingAggregator<K, A> {
             was_added: false,
             has_failed: false,
         };
+        // No window starts before time 0, so a record whose left window would do so is a special case.
         if time < difference {
             step.add_early()?
         } else {
             step.add()?
         }
         let was_added = step.was_added;
+        // This has an effect only if the operator emits final results, when their windows close.
         self.state.emit_closed(cx, close_time)?;
         Ok(was_added)
     }
@@ -196,6 +201,7 @@ impl<'a, K: Data, A: Data> Step<'a, K, A> {
         // An aggregate's sequence number is always 0.
         put_window_suffix(self.key, start, 0);
         // Without a decoded key (`None`), the writer decodes it if an operator needs it.
+        // `at` gives the result the window's timestamp instead of the record's.
         self.cx.at(timestamp, |cx| self.state.writer.write(cx, self.key, None, new, old))?;
         self.key.truncate(key_length);
         Ok(())

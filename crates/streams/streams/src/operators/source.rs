@@ -39,7 +39,7 @@ impl From<Vec<String>> for Topics {
     }
 }
 
-/// The first record of an input, decoded. The next record reuses its memory.
+/// The decoded key and value of the record at the head of an input. The next record reuses their memory.
 pub(super) type Decoded<K, V> = Slot<(Option<K>, Option<V>)>;
 
 struct StreamSource<K, V> {
@@ -60,6 +60,8 @@ impl<K: Data, V: Data> StreamSource<K, V> {
             // their bytes, because encoding them could register a schema.
             let may_be_json = matches!(bytes.first(), Some(b'{' | b'[' | b'"'));
             let encoded = if may_be_json { serde.encode(key, buffer).ok().flatten() } else { None };
+            // `partition_key` is the part of the key that chooses the partition. It leaves out the times of a windowed
+            // key.
             cx.check_partition(serde.codec.partition_key(encoded.unwrap_or(bytes)))
         })
     }
@@ -112,22 +114,28 @@ impl Topology {
         self.external_stream(topics.into(), SharedCodec::new(key), SharedCodec::new(value))
     }
 
+    /// The body of `stream`. The topics are *external*: the user manages them, unlike changelogs and repartition
+    /// topics.
     fn external_stream<K: Data, V: Data>(
         &self,
         topics: Topics,
         key: SharedCodec<K>,
         value: SharedCodec<V>,
     ) -> Stream<K, V> {
+        // The empty list means that the node has no parents.
         let mut stream = Stream::of(self, self.add_node("source", &[]));
-        // All topics share one extractor. It stays empty unless `with_timestamps` sets it.
+        // All topics share one timestamp extractor. It stays empty, so that the records' own timestamps apply, unless
+        // `with_timestamps` sets it later.
         let extractor = Extractor::default();
         if topics.0.is_empty() {
+            // This only records the mistake, which the topology's validation reports.
             self.reject("a stream has an empty list of topics; name at least one".to_owned());
         }
         for name in &topics.0 {
             let codecs = self.read_codecs(name, key.clone(), value.clone());
             self.read_into(&stream, self.external_topic(name), codecs, extractor.clone());
         }
+        // Later operators use the value codec to recognize values that were read as null.
         stream.value_codec = Some(value);
         stream.extractor = Some(extractor);
         stream

@@ -88,6 +88,7 @@ impl<K: Data, L: Data, R: Data> StreamJoin<K, L, R> {
 
 /// Java's names for the left store, the right store and the store of unmatched records.
 fn default_store_names(name: &str, [is_right_outer, is_left_outer]: [bool; 2]) -> [String; 3] {
+    // The name of each side's store says whether the other side is outer.
     let outer = |is_outer| if is_outer { "outer-" } else { "" };
     [
         format!("{name}-{}this-join-store", outer(is_right_outer)),
@@ -172,6 +173,7 @@ impl<K: Data, L: Data, R: Data, O: Data> Join<K, L, R, O> {
         emit: Emit<'_>,
     ) -> Flow {
         let timestamp = cx.timestamp();
+        // `advance` moves the join's own stream time up to this record's timestamp, and returns that stream time.
         let stream_time = cx.advance(self.stream_time);
         self.release_unmatched(cx, stream_time)?;
         let is_outer = self.is_outer[side as usize];
@@ -287,7 +289,8 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         self.join_streams(other, options, is_outer, Box::new(move |left, right| Some(join(left, right))))
     }
 
-    /// Builds the join: repartitions the inputs that need it, adds the stores, and connects both sides.
+    /// Builds the join: repartitions the inputs whose keys may have changed, adds the stores, and connects both sides.
+    /// `self` is the left side. `is_outer` is `[right, left]`.
     fn join_streams<R: Data, O: Data>(
         &self,
         other: &Stream<K, R, impl Partitioning>,
@@ -299,8 +302,9 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         let StreamJoin { name, windows, key, left, right, store_names } = options;
         let this = self.partitioned(&format!("{name}-left"), key.clone(), left.clone());
         let other = other.partitioned(&format!("{name}-right"), key.clone(), right.clone());
-        // `owns` checks that both streams belong to one topology. An outer side has a result for a null key, so the
-        // repartition topics before it must keep such records.
+        // An outer side has a result for a null key, so the repartition topics before it must keep such records. If the
+        // streams belong to different topologies, `owns` is false, and records the mistake for the topology's
+        // validation.
         if topology.owns(&other.topology) {
             let outer_inputs = [other.node, this.node].into_iter().zip(is_outer).filter(|(_, is_outer)| *is_outer);
             for (node, _) in outer_inputs {
@@ -308,19 +312,22 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
             }
         }
 
+        // A join node requires its parents to have the same number of partitions.
         let node = topology.add_join("stream-join", &[this.node, other.node]);
         let [left_name, right_name, unmatched_name] =
             store_names.unwrap_or_else(|| default_store_names(&name, is_outer));
         let names = [&right_name, &left_name];
+        // As in Kafka Streams, each side's store keeps its records for the whole window plus the grace period.
         let retention = windows.before + windows.after + windows.grace;
-        // The windows become part of each store's saved definition, so that a later change is detected.
+        // Commits save each store's definition. With the windows in it, a later start notices if they have changed.
         for store in names {
             topology.define(store, "windows", &format!("{} ms before, {} ms after", windows.before, windows.after));
         }
 
         let output = Stream::of(topology, node);
-        // A clock is a number that each task saves with its commits, and a slot is a value that it keeps in memory. The
-        // store of unmatched records is a key-value store, and has no retention (0).
+        // A clock is a number that each task saves with its commits, and a slot is a value that it keeps in memory.
+        // `released` has, for each side, the time before which no unmatched record is left. The store of those records
+        // has no retention (0), because the join removes them itself.
         let join = Arc::new(Join {
             left: topology.store_codecs(&left_name, key.clone(), left),
             right: topology.store_codecs(&right_name, key, right),

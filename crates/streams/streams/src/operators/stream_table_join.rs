@@ -132,6 +132,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         let topology = &self.topology;
         // This records a topology error if the table belongs to another topology.
         topology.owns(&table.topology);
+        // This rejects the topology if the table's rows cannot be read by key.
         table.require(Need::Lookups, "a join with a stream");
         if is_left {
             // A left join has a result for a null key, so the repartition topics before it must keep such records.
@@ -142,6 +143,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         let is_null = self.null_test();
         self.pipe(output, move |cx, key, value, next| {
             if is_null(value) || (key.non_null().is_none() && !is_left) {
+                // `drop_record` reports the record as dropped for its null key or value.
                 return cx.drop_record();
             }
             let timestamp = cx.timestamp();
@@ -200,7 +202,8 @@ fn time_prefix(time: i64) -> Vec<u8> {
 }
 
 impl<K: Data, V: Data> GraceBuffer<K, V> {
-    /// Buffers the current record, and passes on those whose grace period has ended.
+    /// Buffers the current record, and passes on those whose grace period has ended. A record that cannot be encoded
+    /// goes to the error handler. One that the join would drop for its null value or key is dropped here.
     fn add(&self, cx: &mut Context, key: &K, value: &V, next: Next<'_, K, V>) -> Flow {
         let (key_bytes, value_bytes) = match (self.codecs.key.to_vec(Some(key)), self.codecs.value.to_vec(Some(value)))
         {
@@ -210,14 +213,19 @@ impl<K: Data, V: Data> GraceBuffer<K, V> {
         if value_bytes.is_none() || (key_bytes.is_none() && !self.keeps_null_keys) {
             return cx.drop_record();
         }
+        // The stream time is the largest timestamp that has reached this buffer. `advance` includes this record in it,
+        // and returns it.
         let due = cx.advance(self.stream_time) - self.grace;
-        // A record with a null key, or one whose grace period has already passed, is not buffered.
+        // A record whose grace period has already passed is not buffered. Nor is one with a null key, which matches no
+        // row however long it waits.
         match key_bytes.filter(|_| cx.timestamp() >= due) {
             Some(key_bytes) => {
                 let timestamp = cx.timestamp();
+                // The sequence number keeps records with the same timestamp and key from replacing each other.
                 let sequence = cx.next_sequence(self.sequence);
                 let new = value_bytes.as_deref();
-                // The format is that of a suppression buffer, whose other fields are not used here.
+                // The format is that of the buffer of `suppress`, whose other fields are not used here. `cx.record`
+                // has the record's timestamp, position and headers.
                 let waiting =
                     WaitingRecord { record: cx.record.clone(), prior: None, old: None, new, buffer_time: 0 }.encode(cx);
                 cx.put(
@@ -225,7 +233,7 @@ impl<K: Data, V: Data> GraceBuffer<K, V> {
                     &[&time_prefix(timestamp)[..], &key_bytes, &sequence.to_be_bytes()].concat(),
                     Some(&waiting),
                 )?;
-                // The next scan must start early enough to find this record.
+                // The next scan, in `release`, must start early enough to find this record.
                 let scanned = cx.state(self.scanned);
                 *scanned = timestamp.min(*scanned);
             }

@@ -123,6 +123,7 @@ impl<K: Data, V: Data> Buffer<K, V> {
 
     /// Emits the keys that are due, and the oldest keys while the buffer is full.
     fn release(&self, cx: &mut Context, next: &TablePort<K, V>) -> Flow {
+        // `advance` moves the buffer's stream time up to the current record's timestamp, and returns it.
         let due = cx.advance(self.stream_time) - self.limits.wait;
         loop {
             let index = cx.state(self.index);
@@ -168,7 +169,8 @@ impl<K: Data, V: Data> View<K, V> for Buffer<K, V> {
     }
 
     fn require(&self, need: Need) -> bool {
-        // A look-up of a key that is not in the buffer reads the parent, which must not be ahead of the buffer.
+        // A look-up of a key that is not in the buffer reads the parent, which must not be ahead of the buffer. With
+        // `EveryUpdate`, no cache of the parent holds changes back.
         self.parent.require(if need == Need::Lookups { Need::EveryUpdate } else { need })
     }
 }
@@ -186,14 +188,16 @@ impl<K: Data, V: Data> Table<K, V> {
         let node = topology.add_node("suppress", &[self.node]);
         // Without a codec, `require_codec` has recorded a topology error, and the table is only a placeholder.
         let Some(value) = self.require_codec("`suppress`") else { return self.derive(node, Arc::new(NoStore), None) };
+        // `view` serves the look-ups in this table. Only a versioned table has a history.
         if self.view.history().is_some() {
             topology.reject(format!(
                 "suppression buffer {name} follows a versioned table; materialize it unversioned first"
             ));
         }
+        // Each change must come with its old value, which becomes the key's prior value.
         self.require(Need::OldValues, "`suppress`");
-        // The store has no retention, hence 0. A clock is a number that each task saves with its commits, and a slot is
-        // a value that it keeps in memory.
+        // The store has no retention, hence 0. The clock keeps the stream time, which each task saves with its commits.
+        // The slot gives each task its own index in memory.
         let buffer = Arc::new(Buffer {
             parent: self.view.clone(),
             store: topology.add_internal_store(node, name, Layout::Suppress, 0),
@@ -203,6 +207,8 @@ impl<K: Data, V: Data> Table<K, V> {
             limits,
             window_end,
         });
+        // The buffer serves the new table's look-ups. It gets this table's changes through `connect`, and emits through
+        // the new table's `port` to the downstream operators.
         let table = self.derive(node, buffer.clone(), Some(value));
         let next = table.port.clone();
         let started = buffer.clone();

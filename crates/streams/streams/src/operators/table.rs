@@ -32,7 +32,9 @@ impl<V> Clone for Change<'_, V> {
 
 impl<V> Copy for Change<'_, V> {}
 
+/// An operator's callback for each change. An error in its `Flow` stops the task.
 type Handler<K, V> = dyn Fn(&mut Context, &K, Change<'_, V>) -> Flow + Send + Sync;
+/// The handlers that receive a table's changes, in the order in which they were connected.
 pub(crate) type TablePort<K, V> = Port<Handler<K, V>>;
 
 impl<K, V> TablePort<K, V> {
@@ -104,7 +106,9 @@ pub struct Table<K, V> {
 }
 
 impl<K: Data, V: Data> Table<K, V> {
-    /// Creates the output of `node`, with this table's keys.
+    /// Creates the table that the operator `node` produces from this one. The keys stay the same, so it inherits their
+    /// codec and, if they are windows, `close_delay`. `view` looks up its rows, and `value` is the codec of its values
+    /// if that is still known. Its port starts without handlers, and the caller must send the changes to it.
     pub(super) fn derive<V2>(
         &self,
         node: NodeId,

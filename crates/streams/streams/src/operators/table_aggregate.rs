@@ -100,19 +100,26 @@ impl<K: Data, V: Data> Table<K, V> {
         value: impl Codec<V2>,
         select: impl Fn(&K, &V) -> Result<(G, V2), BoxError> + Send + Sync + 'static,
     ) -> GroupedTable<K2, V2> {
+        // Subtracting needs the previous value in each change. A table that cannot provide it makes the topology
+        // invalid.
         self.require(Need::OldValues, "`group_by`");
+        // The deltas are the output of a new node of the topology, whose parent is this table's node.
         let deltas = Stream::of(&self.topology, self.topology.add_node("table-group-by", &[self.node]));
         let grouped = GroupedTable { deltas, key: SharedCodec::new(key), value: SharedCodec::new(value) };
+        // The port passes the deltas to the operators that are connected later.
         let next = grouped.deltas.port.clone();
-        // This codec only compares group keys. `unstored` leaves out the checks for bytes that enter a store.
+        // This codec only encodes group keys for a comparison. `bound` tells it which topic or store it serves, and
+        // `unstored` leaves out the checks for bytes that enter a store.
         let key_serde = grouped.key.bound(self.key.field.clone()).unstored();
         let value_codec = grouped.value.clone();
+        // The closure runs for each change of this table, which has a row's new and old value.
         self.connect(move |cx, key, change| {
             // In a versioned table, a write that is older than the latest version does not change the groups.
             if !change.is_latest {
                 return cx.drop_late_record();
             }
-            // Returns a row's group and value. A row that is absent or has a null value has neither.
+            // Returns a row's group and value. It has neither if the row is absent or the selected value is null.
+            // `or_stop` makes an error stop the task, because skipping a change would leave the aggregates wrong.
             let select = |row: Option<&V>| {
                 let selected = cx.or_stop(row.map(|row| select(key, row)).transpose());
                 selected.map(|selected| selected.filter(|(_, value)| !value_codec.is_null(value)).unzip())
@@ -203,7 +210,8 @@ impl<K: Data, V: Data> GroupedTable<K, V> {
                     subtract(row, key, old)?;
                 }
                 if let Some(new) = &delta.new {
-                    // The row is absent for a new group, or if the subtractor has just deleted it.
+                    // The row is absent for a new group, or if the subtractor has just deleted it. For `reduce`,
+                    // `initial` returns `None`, and `add` then takes the value as it is.
                     *row = row.take().or_else(|| initial());
                     add(row, key, new)?;
                 }
@@ -212,6 +220,7 @@ impl<K: Data, V: Data> GroupedTable<K, V> {
             // A fold reports only whether it has succeeded, so its error is kept here.
             let failure = Cell::new(Ok(()));
             let fold = |row: &mut Option<Arc<A>>| apply(row).map_err(|error| failure.set(Err(error))).is_ok();
+            // A group key that encodes to null has no row, so its delta is dropped and counted.
             cx.with_buffer(|cx, buffer| match writer.rows.key.encode(key, buffer)? {
                 Some(key_bytes) => writer.update(cx, key_bytes, Some(key), &fold),
                 None => cx.drop_record(),

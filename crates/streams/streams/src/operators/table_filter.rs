@@ -47,11 +47,16 @@ impl<K: Data, V: Data> Table<K, V> {
         self.filter(move |key, value| !reject(key, value))
     }
 
+    /// Adds the filter's node, and returns the table of the rows that pass.
     fn filter_boxed(&self, keep: Predicate<K, V>) -> Table<K, V> {
-        // With old values, the filter can skip tombstones for rows that never matched. `require` returns whether the
-        // parent provides them. In a versioned table every tombstone matters, because it has a timestamp.
+        // With old values, the filter can skip tombstones for rows that never matched. `require` makes the parent add
+        // the old value to each change, and returns false if it has no store for that. Only a versioned table, which
+        // keeps a key's values by timestamp, has a `history`. There every tombstone is a version, and must be passed
+        // on.
         let skips_absent_rows = self.view.require(Need::OldValues) && self.view.history().is_none();
         let filter = Arc::new(Filter { parent: self.view.clone(), keep });
+        // The result has no store: look-ups go through `filter` to the parent. A filter changes no value, so the
+        // parent's value codec still applies. The result's `port` passes changes downstream.
         let table =
             self.derive(self.topology.add_node("table-filter", &[self.node]), filter.clone(), self.value.clone());
         let next = table.port.clone();

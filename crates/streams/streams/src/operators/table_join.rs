@@ -43,6 +43,7 @@ impl<K, L, R, O> View<K, O> for Join<K, L, R, O> {
         Ok(cx.or_stop(value)?.zip(timestamp).map(|(value, timestamp)| Row { value: Arc::new(value), timestamp }))
     }
 
+    /// Passes a need on to both tables. Returns false if one cannot meet it, because it has no store.
     fn require(&self, need: Need) -> bool {
         if need == Need::OldValues {
             self.sends_old_values.store(true, Relaxed);
@@ -132,7 +133,8 @@ impl<K: Data, V: Data> Table<K, V> {
         self.join_tables(other, is_outer, Box::new(join))
     }
 
-    /// Builds the join. `is_outer` is for the left side, and then for the right one.
+    /// Adds the join to the topology, and returns the table of its results. `is_outer` says whether a row without a
+    /// partner has a result, for the left side and then for the right one.
     fn join_tables<R: Data, O: Data>(
         &self,
         other: &Table<K, R>,
@@ -141,17 +143,22 @@ impl<K: Data, V: Data> Table<K, V> {
     ) -> Table<K, O> {
         // This records a topology error if the tables belong to different topologies.
         self.topology.owns(&other.topology);
-        // An outer side needs old values to know whether a deleted row had a result. Both needs require a store.
+        // Each side must allow lookups by key. An outer side must also send the old value with each change, which shows
+        // whether a deleted row had a result. `require` rejects the topology if the table has no store to provide that.
         self.require(if is_outer[0] { Need::OldValues } else { Need::Lookups }, "a join of tables");
         other.require(if is_outer[1] { Need::OldValues } else { Need::Lookups }, "a join of tables");
         let left = self.view.clone();
         let right = other.view.clone();
         let joined = Arc::new(Join { left: left.clone(), right: right.clone(), join, sends_old_values: false.into() });
-        // A look-up must not see a cached row whose change is yet to come: the join would miss a tombstone.
+        // `EveryUpdate` keeps the caches of both tables from holding changes back. A lookup could otherwise see a row
+        // whose change is yet to come, and the join would miss a tombstone.
         joined.require(Need::EveryUpdate);
-        // The joined values have no codec (`None`) until they are materialized.
+        // The new table looks its rows up through `joined`. Its values have no codec (`None`) until they are
+        // materialized.
         let table = self.derive(self.topology.add_join("table-join", &[self.node, other.node]), joined.clone(), None);
 
+        // `connect` calls the handler for each change of a table, and `port` passes the results to the operators
+        // downstream.
         let side = Side { other: right, is_outer: is_outer[0], next: table.port.clone() };
         let shared = joined.clone();
         self.connect(move |cx, key, change| {

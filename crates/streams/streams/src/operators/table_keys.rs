@@ -32,6 +32,7 @@ impl<K, K2, V> View<K2, V> for Wrapped<K, K2, V> {
 
 impl<K: Data, V: Data> Table<K, V> {
     /// Wraps each key in another type, such as a variant of an enum. `codec` must write the bytes of the inner key.
+    /// `unwrap` is the inverse of `wrap`. A lookup finds no row for a key for which it returns `None`.
     pub fn wrap_keys<K2: Data>(
         &self,
         codec: impl Codec<K2>,
@@ -39,9 +40,14 @@ impl<K: Data, V: Data> Table<K, V> {
         unwrap: fn(&K2) -> Option<&K>,
     ) -> Table<K2, V> {
         let Table { topology, node, view, key, value, close_delay, .. } = self.clone();
+        // A view looks up a table's rows. The new one unwraps the key and reads this table, so it needs no store.
         let view = Arc::new(Wrapped { parent: view, unwrap });
+        // `key` is the old codec of the keys, and its `field` is where it is used, such as the key of a store. The new
+        // codec takes over that use.
         let key = SharedCodec::new(codec).bound(key.field);
         let table = Table::<K2, V> { topology, node, port: Port::new(), view, key, value, close_delay };
+        // A port passes changes to the operators that follow a table. Each change of this table goes there with its key
+        // wrapped.
         let next = table.port.clone();
         self.connect(move |cx, key, change| next.send(cx, &wrap(key), change));
         table

@@ -51,15 +51,22 @@ impl<K: Data, V: Data> Table<K, V> {
         self.map_boxed(Box::new(map))
     }
 
+    /// Adds the operator that maps this table's changes, and returns its table. That stores nothing: a look-up goes
+    /// through `Mapped`, which maps the value from this table's view.
     fn map_boxed<V2: Data>(&self, map: Mapper<K, V, V2>) -> Table<K, V2> {
         let mapped = Arc::new(Mapped { parent: self.view.clone(), map });
-        // The mapped values have no codec (`None`) until they are materialized.
+        // The new table keeps the key codec. Its values have another type, and so no codec (`None`) until they are
+        // materialized.
         let table = self.derive(self.topology.add_node("table-map-values", &[self.node]), mapped.clone(), None);
+        // The port passes changes to the operators that follow the new table.
         let next = table.port.clone();
+        // The closure runs for each change of this table. A change has the old and the new value, and `None` is an
+        // absent row.
         self.connect(move |cx, key, change| {
             let map = |row: Option<&V>| cx.or_stop(row.map_or(Ok(None), |row| (mapped.map)(key, row)));
             let new = map(change.new)?;
             let old = map(change.old)?;
+            // `is_latest` is false for a write to a versioned table that is older than the key's latest version.
             next.send(cx, key, Change { new: new.as_ref(), old: old.as_ref(), is_latest: change.is_latest })
         });
         table

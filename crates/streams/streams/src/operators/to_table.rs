@@ -38,8 +38,11 @@ pub(super) fn stored_table<K: Data, V: Data>(
 /// Writes the records of a topic to a table's store. The store receives the record's own bytes.
 struct TableSource<K, V> {
     codecs: Codecs<K, V>,
+    /// The slot for the decoded key and value. Each task has its own instance of a slot, in its context.
     decoded: Decoded<K, V>,
+    /// Returns a row's timestamp from its key and value. Without it, the record's own timestamp counts.
     extract: Option<ExtractFn<K, V>>,
+    /// Whether the store keeps earlier versions of each row by their timestamps, so that a deletion needs one too.
     is_versioned: bool,
     writer: Arc<RowWriter<K, V>>,
 }
@@ -49,6 +52,7 @@ impl<K: Data, V: Data> Source for TableSource<K, V> {
     /// whether the key or the value has failed.
     fn decode(&self, cx: &mut Context, record: &RecordRef<'_>) -> Result<i64, CodecError> {
         let (key, value) = cx.state(self.decoded);
+        // A record with a null key is not decoded, because `forward` drops it.
         if record.key.is_some() {
             if let Err(error) = self.codecs.key.decode_into(record.key, key) {
                 return Err(cx.in_part(crate::RecordPart::Key, error));
@@ -68,7 +72,8 @@ impl<K: Data, V: Data> Source for TableSource<K, V> {
             }
         }
         // Only a tombstone or a null key gets here if there is an extractor. The record's own timestamp is on another
-        // clock than the extracted ones, and could expire rows or close windows, so it gets the stream time.
+        // clock than the extracted ones, and could expire rows or close windows. So it gets the stream time, the
+        // largest timestamp so far, which is negative before the first record.
         Ok(if self.extract.is_some() { cx.stream_time.max(0) } else { record.timestamp })
     }
 
@@ -86,6 +91,7 @@ impl<K: Data, V: Data> Source for TableSource<K, V> {
                     if !cx.config.hashed_inputs.is_empty() {
                         cx.check_partition(self.codecs.key.codec.partition_key(key_bytes))?;
                     }
+                    // The last two arguments are the decoded value and its bytes. Both are `None` for a tombstone.
                     self.writer.replace(cx, key_bytes, key, record.value.and(value.as_ref()), record.value)
                 }
                 None => cx.drop_record(),

@@ -67,13 +67,16 @@ impl Unmatched {
         if cx.store(self.store)?.get(&key)?.is_some() { cx.put(self.store, &key, None) } else { Ok(()) }
     }
 
-    /// Releases the records of `side` whose timestamp is before `limit`, in timestamp order.
+    /// Passes the records of `side` whose timestamp is before `limit` to `release`, in timestamp order, and deletes
+    /// them. The join calls this when their window and grace period have passed, to emit them without a partner.
     pub fn release(&self, cx: &mut Context, side: Side, limit: i64, release: Release<'_>) -> Flow {
         let released = &mut cx.state(self.released)[side as usize];
-        // The store has no records of this side before the limit of the previous call.
+        // The previous call has deleted this side's records before its limit, and the join never adds a record whose
+        // window has passed.
         if limit <= *released {
             return Ok(());
         }
+        // The scan covers the timestamps from the previous limit up to this one, which takes its place.
         let mut cursor = ByteStore::keys(&std::mem::replace(released, limit).to_be_bytes(), Some(&limit.to_be_bytes()));
         while let Some(page) = cx.store(self.store)?.next_entries(&mut cursor)? {
             // A key has 8 bytes of timestamp, the side at index 8, and the record's key from index 9.
@@ -81,6 +84,7 @@ impl Unmatched {
                 let Some((timestamp, values)) = Reader(&entry.key).i64().zip(decode_list(&entry.value)) else {
                     return Err(cx.store(self.store)?.info.corrupt().into());
                 };
+                // `at` makes the record's own timestamp the current one while it is emitted.
                 values.iter().try_for_each(|value| cx.at(timestamp, |cx| release(cx, &entry.key[9..], value)))?;
                 cx.put(self.store, &entry.key, None)?;
             }

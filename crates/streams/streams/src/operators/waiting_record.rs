@@ -7,6 +7,7 @@ use crate::task::{Context, Headers, RecordContext};
 const SAME_AS_PRIOR: i32 = -2;
 
 pub(super) struct WaitingRecord<'a> {
+    /// The topic, offset, timestamp and headers of the input record.
     pub record: RecordContext,
     /// The value that downstream operators last saw.
     pub prior: Option<&'a [u8]>,
@@ -25,7 +26,7 @@ impl<'a> WaitingRecord<'a> {
         let record = &self.record;
         put_i64(&mut out, record.timestamp);
         put_i64(&mut out, record.offset);
-        // A record from a punctuation has no topic.
+        // A record that a timer (a punctuation) has emitted has no topic. The partition is that of the task.
         put_sized(&mut out, Some(record.topic.map_or("", |topic| cx.topic_name(topic)).as_bytes()));
         out.extend_from_slice(&cx.partition.to_be_bytes());
         out.extend_from_slice(&(Headers(&record.headers).count() as i32).to_be_bytes());
@@ -47,6 +48,7 @@ impl<'a> WaitingRecord<'a> {
         let mut reader = Reader(bytes);
         let timestamp = reader.i64()?;
         let offset = reader.i64()?;
+        // An empty or unknown name gives a record without a topic.
         let topic = cx.find_topic(str::from_utf8(reader.sized()??).ok()?);
         let _partition = reader.i32()?;
         let header_count = reader.i32()?;

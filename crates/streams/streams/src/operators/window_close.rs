@@ -1,8 +1,9 @@
 //! The stream time of a windowed aggregation, and the final results that it emits when windows close.
 //!
 //! The close time is the stream time minus the grace period, and for sessions also minus the gap. A window is closed
-//! once its time in the store (its start, or a session's end) plus `span` is at most the close time. A `Clock` is a
-//! number that each task saves with its commits, and that starts at -1.
+//! once its time in the store (its start, or a session's end) plus `span` is at most the close time. The span is the
+//! size of a hopping window, the time difference plus 1 for a sliding one, and 1 for a session. A `Clock` is a number
+//! that each task saves with its commits, and that starts at -1.
 
 use std::sync::Arc;
 
@@ -73,7 +74,8 @@ impl<K: Data, A: Data> WindowState<K, A> {
         cx.advance(self.stream_time) - self.spec.close_delay()
     }
 
-    /// Emits the windows that have closed since the last call, if the operator emits final results.
+    /// Sends the final results of the windows that have closed since the last call to the downstream operators, if this
+    /// operator emits only final results. An error stops the task.
     pub fn emit_closed(&self, cx: &mut Context, close_time: i64) -> Flow {
         let previous = *cx.clock(self.emitted);
         if !self.spec.emits_on_close || close_time <= previous {
@@ -92,15 +94,19 @@ impl<K: Data, A: Data> WindowState<K, A> {
             return Ok(());
         }
 
-        // The scan reads the store, so the cache must write its rows first.
+        // The writer caches updated rows, and the scan reads only the store, so the cache is written first.
         self.writer.flush(cx)?;
+        // The scan returns the entries whose time is in this inclusive range, a page at a time.
         let mut cursor = ByteStore::times(after + 1, until);
         while let Some(page) = cx.store(self.store)?.next_timed(&mut cursor)? {
             for (key, entry) in page {
                 let value = self.writer.rows.value.decode_row(&key, &entry.value)?;
+                // The stored key is only the record's key. `window` adds the window's bounds, which come from the
+                // entry.
                 let key = entry.window(self.layout, self.key.decode(&key)?);
+                // The result's timestamp is a session's end, or else the one that is stored with the aggregate.
                 let timestamp = if self.layout == Layout::Session { key.end } else { entry.timestamp };
-                // This is the window's only result, so it has no old value.
+                // `at` gives the result that timestamp. This is the window's only result, so it has no old value.
                 cx.at(timestamp, |cx| self.port.send(cx, &key, Change::latest(Some(&value), None)))?;
             }
         }
@@ -118,11 +124,13 @@ impl<K: Data, A: Data> WindowState<K, A> {
             return Ok(());
         }
 
-        // The lag is unknown. The idle period continues, but closes no window.
+        // `caught_up_since` is the wall-clock time since which the task is known to have no lag. Without it, the lag is
+        // unknown: the idle period continues, but closes no window.
         let Some(caught_up_since) = cx.caught_up_since else { return Ok(()) };
         let start = *cx.state(self.idle).get_or_insert(IdleStart { wall_clock, stream_time });
         let idle_time = wall_clock - start.wall_clock;
-        // Time stops when the last window has closed, so that later records are not late without need.
+        // Time stops when the last window has closed, so that later records are not late without need. The store's
+        // `time` is the largest time that was put into it.
         let last_close = cx.store(self.store)?.time() + self.spec.span() + self.spec.close_delay();
         let advanced = (start.stream_time + idle_time).min(last_close);
         let is_confirmed = wall_clock - caught_up_since >= timeout.min(LAG_CONFIRMATION_MS);

@@ -186,7 +186,9 @@ fn formats<K: Data>(shape: Shape, inner: &SharedCodec<K>) -> (Layout, [SharedCod
 }
 
 impl<K: Data, A: Data> Aggregation<K, A> {
-    /// Builds the aggregation in windows. Only sessions have a `merge` function.
+    /// Adds the windowed aggregation and its store to the topology, and returns the table of its results. `options`
+    /// names and configures the store, and `value` is the codec of the aggregates. Only sessions have a `merge`
+    /// function.
     pub(super) fn by_window(
         &self,
         spec: WindowSpec,
@@ -195,16 +197,20 @@ impl<K: Data, A: Data> Aggregation<K, A> {
         merge: Option<Adder<K, A, A>>,
     ) -> Table<Windowed<K>, A> {
         let topology = &self.topology;
+        // This records the operator in the store's definition, unless `count` or `reduce` has already set its own name.
         let options = options.of_operator("aggregate");
         // The windows become part of the store's saved definition, so that a later change is detected.
         topology.define(&options.name, "windows", &spec.shape.to_string());
         if let Some(problem) = spec.problem() {
+            // `reject` only records the mistake, which `Topology::validate` reports later.
             topology.reject(format!("the windows of store {} are invalid: {problem}", options.name));
         }
 
         let node = self.add_node("windowed-aggregate", &options.name);
         let codecs = topology.store_codecs(&options.name, self.key.clone(), value);
         let (layout, keys) = formats(spec.shape, &self.key);
+        // `bound` tells a codec where it is used, which is the same `field` as for the store's plain key. `key` is for
+        // topics, and `store_key` for the store and its changelog.
         let [key, store_key] = keys.map(|codec| codec.bound(codecs.key.field.clone()));
         let retention = topology.window_retention(&options, spec.minimum_retention());
         let store = topology.add_store(Some(node), &options, layout, retention, Some(codecs.erased()));
@@ -212,7 +218,9 @@ impl<K: Data, A: Data> Aggregation<K, A> {
         let is_unlimited = matches!(spec.shape, Shape::Unlimited { .. });
         // Sliding windows and sessions scan the store for each record, and would miss the rows in a cache.
         let is_cacheable = is_unlimited || matches!(spec.shape, Shape::Hopping { .. });
+        // `rows` reads the store's entries as typed rows, and `writer` updates them.
         let rows = Rows::new(topology, &store, store_key, codecs.value.clone(), is_cacheable);
+        // Downstream operators attach to the port to receive the table's changes.
         let port = Port::new();
         // With final results only, the writer gets no port. `WindowState` then emits each window when it closes.
         let writer =
@@ -225,11 +233,14 @@ impl<K: Data, A: Data> Aggregation<K, A> {
             Shape::Sliding { difference } => Arc::new(SlidingAggregator { state, difference }),
             Shape::Session { gap } => Arc::new(SessionAggregator { state, gap, initial: self.initial.clone(), merge }),
         };
+        // This passes the records of each grouped input to the aggregator.
         self.connect(node, &codecs.key, aggregator);
 
+        // Through the view, downstream operators look up rows of the table.
         let view: Arc<dyn View<Windowed<K>, A>> = if spec.emits_on_close { Arc::new(FinalResults(rows)) } else { rows };
         let topology = topology.clone();
-        // An unlimited window never closes, so `suppress_until_window_closes` must reject it.
+        // The delay is how far the stream time must pass a window before it closes. An unlimited window never closes,
+        // and `None` makes `suppress_until_window_closes` reject it.
         let close_delay = (!is_unlimited).then(|| spec.close_delay());
         Table { topology, node, port, view, key, value: Some(codecs.value), close_delay }
     }
@@ -243,6 +254,7 @@ impl<K: Data, A: Data> View<K, A> for FinalResults<K, A> {
         self.0.get(cx, key, time)
     }
 
+    /// Accepts every need of a downstream operator without passing it on to the store.
     fn require(&self, _: Need) -> bool {
         true
     }

@@ -111,7 +111,7 @@ impl std::fmt::Display for Shape {
 }
 
 impl WindowSpec {
-    /// How far the close time is behind the stream time.
+    /// How far the close time, which decides which windows are closed, is behind the stream time.
     pub fn close_delay(&self) -> i64 {
         match self.shape {
             Shape::Session { gap } => self.grace + gap,
@@ -145,10 +145,12 @@ impl WindowSpec {
     pub fn problem(&self) -> Option<&'static str> {
         match self.shape {
             Shape::Hopping { size: 0, .. } => Some("the size must be at least 1 ms"),
+            // A larger advance would leave times that belong to no window.
             Shape::Hopping { size, advance } if advance == 0 || advance > size => {
                 Some("the advance must be at least 1 ms and at most the size")
             }
             Shape::Unlimited { start: ..0 } => Some("the start must not be negative"),
+            // Up to `MAX_TIMESTAMP`, adding durations to a time cannot overflow.
             Shape::Unlimited { start } if start > MAX_TIMESTAMP => Some("the start is out of range"),
             Shape::Unlimited { .. } if self.emits_on_close => {
                 Some("an unlimited window never closes; emit its updates")

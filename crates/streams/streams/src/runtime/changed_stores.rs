@@ -18,6 +18,7 @@ const STORE_OVERHEAD_BYTES: usize = 110;
 
 /// Runs before the instance joins its group. Only all commits together show that a store was renamed.
 /// Fails if a store has changed or seems to be renamed, unless `state.changed.action` accepts that.
+/// `commits` has the group's committed offset and metadata for each input partition.
 pub(super) fn check_application(instance: &Instance, commits: &Commits) -> Result<(), Fault> {
     warn_of_size(instance);
     let metadata = last_metadata(instance, commits);
@@ -26,7 +27,8 @@ pub(super) fn check_application(instance: &Instance, commits: &Commits) -> Resul
     let mark =
         |metadata: &str, store: &str| instance.any_saved_mark(metadata, &format!("{}-{store}-changelog", instance.id));
 
-    // A store whose changelog ends at 0 has no rows yet, so only its layout must stay the same.
+    // A store whose changelog ends at 0 has no rows yet. `of_empty_store` keeps only its layout, such as key-value or
+    // windowed, which must stay the same because it decides the changelog's configuration.
     let mut empty = BTreeSet::new();
     let mut saved = BTreeSet::new();
     for &text in &metadata {
@@ -40,8 +42,8 @@ pub(super) fn check_application(instance: &Instance, commits: &Commits) -> Resul
 
     let old_names: BTreeSet<&str> = saved.iter().map(|definition| definition.store.as_str()).collect();
     let new_names: BTreeSet<&str> = current.iter().map(|definition| definition.store.as_str()).collect();
-    // A commit from version 0.1, or one without space for a store's definition, still has its mark. A store with a
-    // mark is therefore not new.
+    // A commit by version 0.1 of this library, or one without space for a definition, still has the store's mark.
+    // A store with a mark is therefore not new.
     let is_new = |store: &&str| !old_names.contains(*store) && metadata.iter().all(|text| mark(text, store).is_none());
     let removed = Vec::from_iter(old_names.difference(&new_names).copied()).join(", ");
     let added = Vec::from_iter(new_names.iter().copied().filter(is_new)).join(", ");
@@ -150,6 +152,7 @@ fn decide(instance: &Instance, problems: &[String]) -> Result<(), Fault> {
 /// Warns if the definitions of a sub-topology's stores may not fit into the metadata of a commit.
 fn warn_of_size(instance: &Instance) {
     for (index, subtopology) in instance.plan.subtopologies.iter().enumerate() {
+        // The first part of `entry` is the definition's text, as the metadata stores it.
         let bytes: usize =
             subtopology.definitions.iter().map(|definition| definition.entry().0.len() + STORE_OVERHEAD_BYTES).sum();
         if bytes > MAX_DEFINITION_BYTES {

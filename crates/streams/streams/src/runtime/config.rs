@@ -191,7 +191,7 @@ impl StreamsConfig {
         StreamsConfig { error_handler, ..self }
     }
 
-    /// Sets the hooks of an interpreter that runs the operators.
+    /// Sets the hooks with which an interpreter that runs the operators takes its lock once for each run of records.
     pub fn host(self, host: impl Host) -> StreamsConfig {
         StreamsConfig { host: Some(Arc::new(host)), ..self }
     }

@@ -74,6 +74,8 @@ impl Globals {
     }
 
     /// Opens the store of one global table, and starts a task for each partition of its topic at the saved offset.
+    /// `table` has the operators that fill the store. The store's backend holds its rows, and the offset up to which it
+    /// has read each partition.
     async fn open_table(
         &mut self,
         table: &Arc<Subtopology>,
@@ -81,6 +83,8 @@ impl Globals {
         storage: &mut Storage,
     ) -> Result<(), Fault> {
         let Instance { plan, config, clock, .. } = &*self.instance;
+        // A table has one store and one source topic. Their ids are indexes into the lists of the plan, the compiled
+        // topology.
         let store = &plan.stores[table.stores.first().expect("a global table has a store").0];
         let name = &plan.topics[table.sources[0].0.0].name;
         let partitions: Vec<_> =
@@ -91,6 +95,7 @@ impl Globals {
         // The store is emptied if it was built from a topic with another id, or if a saved offset is outside the log.
         let must_reset = false;
         let mut backend = storage.open(store, 0, topic.id, must_reset)?;
+        // Both maps are sorted by partition, so their entries pair up.
         for ((partition, start), end) in starts.iter().zip(ends.values()) {
             if backend.offset(partition.partition)?.is_some_and(|saved| !(*start..=*end).contains(&saved)) {
                 tracing::warn!(%partition, "the offset of a global table is not in its topic; rebuilding the table");
@@ -100,8 +105,11 @@ impl Globals {
         }
 
         self.ends.append(&mut ends);
+        // The assignment covers all tables so far, and the partitions of the earlier ones keep their positions.
         self.consumer.assign(self.ends.keys().cloned())?;
         for partition in partitions {
+            // `host` lets an interpreter that runs the application's functions take its lock once for several records.
+            // `limits` says what the output topics accept.
             let options = TaskConfig {
                 host: config.host.clone(),
                 error_handler: config.error_handler.clone(),
@@ -117,6 +125,8 @@ impl Globals {
                 })
             })?;
 
+            // `Hosted` is a task with the runtime's state for it. This one has no changelog to restore, so `start`
+            // initializes its operators at once.
             let mut hosted = Hosted::new(task, TaskState::Restoring, [Some(partition.clone())].into_iter());
             hosted.start(clock, &Waker::from(self.wakeup.clone()))?;
             match backend.offset(partition.partition)? {
@@ -147,6 +157,7 @@ impl Globals {
     /// Whether the consumer has reached the end offsets of the start, and the tasks have no buffered record left.
     fn is_loaded(&self) -> bool {
         let positions = self.consumer.positions();
+        // `buffered` returns the number of records in an input's buffer, and their memory.
         self.ends.iter().all(|(partition, end)| positions.get(partition).map_or(0, |position| position.offset) >= *end)
             && self.tasks.values().all(|hosted| hosted.task.buffered(0).0 == 0)
     }
@@ -213,6 +224,7 @@ impl Globals {
                 }
             }
             // No group has offsets for a global table, so a commit only sends the dead letters and writes the store.
+            // `prepare_commit` returns `None` while asynchronous calls are pending, and a later step then commits.
             if hosted.task.needs_commit() && hosted.task.prepare_commit(clock.now_ms())?.is_some() {
                 metrics.produced += self.output.send(&mut hosted.task).await?;
                 self.output.flush().await?;

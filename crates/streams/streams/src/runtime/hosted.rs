@@ -1,4 +1,5 @@
-//! A task with what the runtime keeps about it: its partitions, its progress and the size of its runs.
+//! A task with what the runtime keeps about it: its partitions, its progress and the size of its runs. A run is the
+//! records that the task processes in one call, before the thread turns to other work.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -69,6 +70,8 @@ pub(super) struct Hosted {
     pub changelogs: Vec<Changelog>,
     /// The committed offsets at which the task starts.
     pub start_offsets: Vec<InputOffset>,
+    /// The summed lag of its changelogs while it restores or stands by, and of its inputs while it runs. `None` if
+    /// unknown.
     pub lag: Option<i64>,
     /// The ids of its inputs and internal topics.
     pub topic_ids: Vec<(String, [u8; 16])>,
@@ -103,7 +106,8 @@ impl Hosted {
         }
     }
 
-    /// Fails if a topic was deleted or truncated since the task was opened. Opening it again decides what to do.
+    /// Fails if a topic was deleted or truncated since the task was opened. After `Fault::Retry`, the thread starts
+    /// again from the last commit, and opening the task decides what to do.
     /// `snapshot` is the supervisor's periodic listing of topic ids and changelog offsets.
     pub fn check_topics(&mut self, snapshot: &Snapshot) -> Result<(), Fault> {
         // A snapshot from before the task was opened could be older than what the task knows.
@@ -176,11 +180,13 @@ impl Hosted {
         if self.last_run.replace(started).is_some_and(|last| started - last > MAX_RUN_GAP)
             && self.task.uses_wall_clock()
         {
-            // Records may have arrived while the thread stalled, so that time must not close idle windows. An unknown
-            // lag keeps the task from counting as caught up.
+            // With an idle timeout, windows close by the wall clock once the task has caught up and no records arrive.
+            // Records may have arrived while the thread stalled, so that time must not close them. An unknown lag keeps
+            // the task from counting as caught up.
             (0..self.inputs.len()).for_each(|input| self.task.set_lag(input, None));
         }
 
+        // `pause` is the reason why the task has stopped processing.
         let pause = self.task.process(clock.now_ms(), self.run_records)?;
         self.count(metrics);
 
@@ -200,7 +206,8 @@ impl Hosted {
                 self.fetch = Some(fetch);
                 Duration::ZERO
             }
-            // The task waits for an empty input that may still get earlier records, or for that input's lag.
+            // The task merges its inputs by timestamp. It waits for an empty input that may still get earlier records,
+            // or for that input's lag, which shows whether it will.
             Pause::OtherInput => POSITION_TICK,
             // The task has no records, or waits for asynchronous calls. Both wake the thread, but its timers do not.
             Pause::Empty | Pause::Calls if self.task.uses_wall_clock() => CLOCK_TICK,
@@ -232,6 +239,7 @@ impl Drop for Hosted {
 
 /// Splits the records of a poll into runs of one partition.
 pub(super) fn by_partition(records: &ConsumerRecords) -> impl Iterator<Item = (&TopicPartition, &[ConsumerRecord])> {
+    // Comparing the names' pointers is cheap. Equal names at different addresses only split a run.
     let is_same = |a: &ConsumerRecord, b: &ConsumerRecord| {
         a.partition.partition == b.partition.partition && Arc::ptr_eq(&a.partition.topic, &b.partition.topic)
     };

@@ -67,14 +67,17 @@ pub(super) struct Instance {
     pub subtopologies: Vec<streams_plan::Subtopology>,
     pub clock: Clock,
     pub stores: Stores,
+    /// What the output topics accept, such as the size of a record. The supervisor keeps it up to date.
     pub limits: Arc<OutputLimits>,
     /// The `min.compaction.lag.ms` of each described topic, or `None` if it is not compacted.
     pub compaction_lags: Mutex<BTreeMap<String, Option<i64>>>,
+    /// The latest description of the inputs and internal topics, from which the threads notice a recreated topic.
     pub snapshot: watch::Sender<Option<Snapshot>>,
     pub warnings: Mutex<Vec<KeyWarning>>,
     /// It is set before the stream threads start.
     pub origin: OnceLock<Origin>,
     pub is_stopping: Arc<AtomicBool>,
+    /// Which instance has which tasks, for routing interactive queries.
     pub routes: Mutex<Routes>,
     pub status: watch::Sender<Status>,
     signal: watch::Sender<Signal>,
@@ -437,26 +440,31 @@ impl<'a> Supervisor<'a> {
         result
     }
 
-    /// Checks the topics, loads the global tables, starts the stream threads, and then follows the global tables.
+    /// Checks the topics, loads the global tables, starts the stream threads, and then follows the global tables and
+    /// monitors the topics. It returns only with an error. The stream threads send their results to `ended`.
     async fn serve(&mut self, ended: Ended) -> Result<(), Fault> {
         let instance = self.instance;
         let admin = Admin::new(AdminConfig::new(instance.config.consumer.client.clone()))?;
-        // The plan has the number of tasks and the internal topics that are missing.
+        // `planned` has the number of tasks of each sub-topology, and the internal topics that are missing.
         let planned = warn_if_slow(topics::plan(&admin, &instance.subtopologies)).await?;
         topics::warn_of_missing_outputs(&admin, &instance.plan).await;
 
-        // A second client, for the requests that the simulation does not support.
+        // A second client, for the requests that the tests' simulated cluster does not support.
         let describer = SupervisorAdmin::new(AdminConfig::new(instance.config.consumer.client.clone()))?;
         let includes_fenced = false;
         let cluster = describer.describe_cluster(includes_fenced).await?;
+        // The topics' configurations set the limits on output records.
         monitor::read_configs(instance, &describer).await;
-        // If the offsets come from another cluster, this rolls the state back to them or checks that it fits.
+        // `commits` are the group's last commits. After a restore or a failover they come from another cluster, and the
+        // internal topics may be ahead of them. This then rolls those topics back to the commits, or checks that they
+        // fit.
         let commits = moves::check(instance, &admin, &describer, cluster.cluster_id).await?;
         // Stop if the commits show that a store was renamed or was built for another operator, windows or codecs.
         changed_stores::check_application(instance, &commits)?;
-        // Create the changelogs with the compaction lag that a later rollback needs, before the group creates them
-        // without.
+        // Such a rollback needs the changelogs' earlier values, which a compaction lag preserves. So the changelogs are
+        // created here, before the group would create them without that lag.
         rollback::create_changelogs(instance, &describer, &planned.missing_topics).await;
+        // Interactive queries need these numbers to find the task that has a key.
         instance.routes.lock().task_counts = planned.tasks.iter().map(|tasks| tasks.count).collect();
 
         // Codecs may need work before the first record, such as registering a schema.
@@ -464,6 +472,7 @@ impl<'a> Supervisor<'a> {
             preparation.await.map_err(|error| TaskError::Codec(CodecError::Invalid(error)))?;
         }
 
+        // `disk` is `None` if all stores are in memory.
         let mut storage = Storage::new(self.disk.clone().map(|disk| disk as _));
         let mut globals = Globals::open(instance, &admin, &mut storage).await?;
         // `Streams::start` returns here, before the global tables are loaded.
@@ -475,6 +484,8 @@ impl<'a> Supervisor<'a> {
             self.start_thread(thread, storage.clone(), ended.clone())?;
         }
 
+        // These keep the global tables up to date, notice recreated topics and changed configurations, and delete the
+        // stores of tasks that have moved to other instances.
         tokio::try_join!(
             globals.follow(),
             monitor::watch_topics(instance, &admin, &storage),

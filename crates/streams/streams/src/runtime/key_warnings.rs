@@ -20,11 +20,14 @@ pub(super) fn has_no_effect(key: &str) -> bool {
 /// A client has seen the key without its prefix. For an unknown key, the result suggests the closest known one.
 pub(super) fn of_client(key: &str, warning: &KeyWarning) -> KeyWarning {
     let (prefix, name) = split_prefix(key);
-    // A key that only another kind of client knows is valid, but has no effect on this one.
+    // `known_keys` are those of all kinds of clients. A key that only another kind knows is valid, but has no effect on
+    // this one.
     if matches!(warning, KeyWarning::WithoutEffect(_)) || known_keys().any(|known| known == name) {
         return KeyWarning::WithoutEffect(key.to_owned());
     }
 
+    // The candidates are the clients' keys with and without each prefix, the topic keys after `topic.`, and `KEYS`,
+    // which are the keys of Streams itself.
     let prefixed = CLIENT_PREFIXES.iter().flat_map(|prefix| known_keys().map(move |key| format!("{prefix}{key}")));
     let prefixed: Vec<_> =
         prefixed.chain(::config::keys(Scope::Topic).map(|key| format!("topic.{}", key.name))).collect();

@@ -4,7 +4,8 @@
 //! A commit saves a *mark* for each topic: a hash of its id, and for a changelog the offsets that it must have. An
 //! exactly-once commit also saves a `Position` for each store: an offset and the number of committed records from there
 //! on. A *move* is a restore or a failover that has brought the offsets from another cluster. A *claim* is a thread's
-//! exclusive hold on a task's local stores.
+//! exclusive hold on a task's local stores. A *reset* is a run of `kafka-streams-application-reset`, which rewinds the
+//! input offsets and deletes the internal topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -32,12 +33,14 @@ pub(super) const MAX_MARKERS: i64 = 8;
 struct Evidence<'a> {
     store: &'a Arc<StoreInfo>,
     changelog: TopicPartition,
+    /// The id of the changelog topic.
     id: [u8; 16],
+    /// From the changelog's log start offset to its high watermark.
     range: Range<i64>,
     /// Whether retention may delete the changelog's first records.
     expires: bool,
     backend: Arc<dyn Backend>,
-    /// The id of the topic from which the local copy was built, and its offset in that topic.
+    /// The id of the topic from which the local copy was built.
     origin: [u8; 16],
     /// The next offset that the local copy would read from that topic, if it has saved one.
     position: Option<i64>,
@@ -193,6 +196,7 @@ pub(super) fn stop(instance: &Instance, problem: &str) -> Fault {
 enum History {
     /// The application is new or was reset.
     None,
+    /// The task has committed before, so its stores should have state.
     Continued,
     /// The task's offsets were deleted together with its repartition topics, without a reset.
     Broken,
@@ -214,9 +218,9 @@ impl<'a> Survey<'a> {
         self.instance.mark(topic, self.topics[topic].id)
     }
 
-    /// Prepares the stores of a task, and returns the marks for its commits. `commits` is `None` for a standby.
-    /// Nothing is emptied if any store makes the task stop or wait. `commits` has the committed offsets of the task's
-    /// inputs.
+    /// Prepares the stores of a task, and returns the marks for its commits, each with the role of its topic. `commits`
+    /// has the committed offsets of the task's inputs, and is `None` for a standby. Nothing is emptied if any store
+    /// makes the task stop, or wait with `Fault::Retry`.
     pub async fn check(
         &mut self,
         task: TaskId,
@@ -240,7 +244,8 @@ impl<'a> Survey<'a> {
         let fetched;
         let commits = match commits {
             Some(commits) => commits,
-            // The request waits for the transactions of the active task, so a standby avoids it.
+            // A request for the commits waits for the transactions of the active task, so a standby makes it only if a
+            // store is doubtful. A standby never commits, so it needs no marks.
             None if !stores.iter().any(is_doubtful) => return Ok(Vec::new()),
             None => {
                 fetched = self.consumer.committed(&inputs).await?;
@@ -260,6 +265,7 @@ impl<'a> Survey<'a> {
             changed_stores::check_task(instance, task.subtopology, &saved_definitions(&stores, own_metadata())?)?;
         }
         for store in &mut stores {
+            // Unlike `saved`, this also finds a mark that was made in another cluster.
             store.mark = own_metadata().find_map(|metadata| instance.any_saved_mark(metadata, &store.changelog.topic));
             // A mark that exists only under another cluster's id shows a move.
             store.has_moved = store.mark.is_some() && saved(&store.changelog.topic).is_none();
@@ -267,11 +273,14 @@ impl<'a> Survey<'a> {
         }
 
         // Offsets without metadata come from a reset or from `auto.offset.reset`, and not from a commit of the task.
+        // The task's offsets may also have been deleted with its repartition topics, which only the tasks upstream
+        // show.
         let mut history = if own_metadata().all(String::is_empty) { History::None } else { History::Continued };
         if history == History::None && !stores.is_empty() {
             history = self.upstream_history(task).await?;
         }
-        // The operator wants to keep the local state, so a foreign copy must not pass for the remains of a reset.
+        // The operator wants to keep the local state. With `History::None`, a copy that was not built from this
+        // changelog would count as the remains of a reset, and be emptied.
         if action == LostState::Rewrite {
             history = history.max(History::Continued);
         }
@@ -310,7 +319,8 @@ impl<'a> Survey<'a> {
             return Err(fault);
         }
 
-        // A changelog that has lost nothing may still be newer than the commit.
+        // A changelog that has lost nothing may still be newer than the commit, so that input would count twice. Only
+        // an exactly-once commit has a position that shows this. Without any commit, a warning is all that is possible.
         for (store, _) in stores.iter().zip(&remedies).filter(|(_, remedy)| !is_standby && remedy.is_none()) {
             if let Some(position) = last_position(commits, &inputs, store) {
                 self.check_position(store, position, &inputs).await?;
@@ -329,7 +339,8 @@ impl<'a> Survey<'a> {
             tracing::warn!("{problem}");
         }
 
-        // The stream time of the last commit shows which records the retention of a store has expired.
+        // The stream time of the last commit, the largest record timestamp of its inputs, shows which records the
+        // retention of a store has expired.
         let stream_time = own_metadata()
             .filter_map(|metadata| CommitMetadata::decode(metadata))
             .map(|decoded| decoded.partition_time)
@@ -339,6 +350,7 @@ impl<'a> Survey<'a> {
             marks.push((TopicUse::Changelog(store.store.id), self.prepare(claim, store, remedy, stream_time).await?));
         }
         marks.extend(outputs.iter().map(|topic| (TopicUse::RepartitionOutput, self.new_mark(topic))));
+        // An input's mark is saved only with the offset of that input, which `index` identifies.
         for (index, (topic, _)) in instance.plan.subtopologies[task.subtopology].sources.iter().enumerate() {
             marks.push((TopicUse::Input(index), self.new_mark(&instance.plan.topics[topic.0].name)));
         }
@@ -448,13 +460,14 @@ impl<'a> Survey<'a> {
             let Some(topic) = store.changelog.map(|topic| &plan.topics[topic.0].name) else { continue };
             let changelog = TopicPartition::new(topic.clone(), task.partition);
             let id = self.topics[&**topic].id;
+            // `inspect` opens the local copy without emptying it, and creates a missing one for the topic `id`.
             let (origin, backend) = claim.inspect(self.storage, store, id)?;
             let range = self.ranges[&changelog].clone();
             let position = backend.offset(task.partition)?;
             let expires = topics::has_retention(&self.instance.subtopologies, topic);
 
-            // The copy saves a tag with the cluster and the number of moves at which it was last opened. A copy without
-            // a tag has diverged if it has an offset and the application has ever moved.
+            // `instance.origin` is this cluster with the number of moves. The copy saves both as a tag when it is
+            // opened. A copy without a tag has diverged if it has an offset and the application has ever moved.
             let mut tag = Vec::new();
             let has_diverged = match self.instance.origin.get() {
                 Some(origin) if backend.get(CLUSTER_KEY, &mut tag)? => tag != origin.tag(),

@@ -102,13 +102,15 @@ impl Streams {
     /// Locks the state directory, checks the topics and the stores, and starts the threads.
     /// It does not wait for an assignment.
     pub async fn start(topology: Topology, config: StreamsConfig) -> Result<Streams, StreamsError> {
+        // An instance whose start was cancelled needs a moment to unlock the state directory.
         Instance::await_cancelled_start(&config.state_dir.join(topology.application_id())).await;
+        // This spawns the supervisor thread, which does the checks and then sets `has_started`.
         let instance = Instance::start(&topology, config)?;
         // The guard exists before the wait, so that cancelling this future aborts the instance.
         let streams = Streams { _guard: Arc::new(AbortOnDrop(instance.clone())), instance };
         match streams.instance.wait_for(|status| status.has_started).await {
             status if status.has_started => Ok(streams),
-            // The instance has stopped before its checks had passed.
+            // `wait_for` also returns when the instance stops, here before its checks had passed.
             status => status.error.map_or(Ok(streams), Err),
         }
     }

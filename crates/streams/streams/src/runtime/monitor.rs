@@ -23,7 +23,7 @@ pub(super) const TOPIC_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const CONFIG_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const MIN_CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The inputs and internal topics, with the offsets of the changelogs of this instance's tasks.
+/// The inputs and internal topics, with the log start offsets and high watermarks of this instance's changelogs.
 pub(super) struct Snapshot {
     /// The time before the first request.
     pub started: Instant,
@@ -31,27 +31,28 @@ pub(super) struct Snapshot {
     pub ranges: Ranges,
 }
 
-/// Neither the producer nor the consumers report that a topic was recreated, so the threads compare snapshots.
-/// This publishes one in each `TOPIC_CHECK_INTERVAL`, and never returns. It also creates internal topics again that
-/// were deleted.
+/// Publishes a `Snapshot` in each `TOPIC_CHECK_INTERVAL`, and never returns. Neither the producer nor the consumers
+/// report that a topic was recreated or a changelog truncated, so the stream threads detect that from the snapshot's
+/// topic ids and offsets. This also creates internal topics again that were deleted.
 pub(super) async fn watch_topics(instance: &Instance, admin: &Admin, storage: &Storage) -> Result<(), Fault> {
     let mut has_had_tasks = false;
     loop {
         sleep(TOPIC_CHECK_INTERVAL).await;
-        // Stores in memory are kept for a while after their task has left. During a rebalance the task may still
-        // return.
+        // In-memory stores are kept for a while after their task has left, and this frees the expired ones. It is
+        // skipped during a rebalance, in which the task may still return.
         if instance.status.borrow().state == State::Running {
             storage.free_released();
         }
 
         let started = Instant::now();
-        // Every topic counts as required, so the look-up waits a moment for a missing one. A failure skips this round.
+        // `look_up` returns the topics that exist. The closure marks all as required, so it waits a moment for a
+        // missing one. A failure skips this round.
         let Ok(topics) = topics::look_up(admin, topics::all_names(instance), |_| true).await else { continue };
         let tasks = instance.metrics().tasks.into_iter();
         has_had_tasks |= tasks.len() > 0;
-        // A producer waits for a deleted topic, and the leader of a classic group takes minutes to notice it. So the
-        // instance creates the topic itself, and the next round repeats a failed attempt. Before the first
-        // assignment, creating the topics is left to the group.
+        // A topic is missing if the look-up has returned fewer than all. A producer waits for a deleted topic, and the
+        // leader of a classic group takes minutes to notice it. So the instance creates the missing internal topics
+        // itself, and the next round repeats a failed attempt. Before the first assignment, that is left to the group.
         if has_had_tasks
             && topics.len() < topics::all_names(instance).len()
             && let Ok(planned) = topics::plan(admin, &instance.subtopologies).await
@@ -102,6 +103,7 @@ pub(super) async fn read_configs(instance: &Instance, admin: &SupervisorAdmin) {
         let lag = values.get("min.compaction.lag.ms").and_then(|value| value.parse().ok()).unwrap_or(0);
         // Exactly-once commits save the compaction lag, because a rollback relies on it.
         instance.compaction_lags.lock().insert(topic.name.to_string(), is_compacted.then_some(lag));
+        // A topic's id is its index in the plan. The flag says whether the topic is compacted.
         instance.limits.set(
             TopicId(index),
             max_bytes.and_then(|bytes| bytes.parse().ok()).unwrap_or(usize::MAX),
@@ -144,6 +146,8 @@ pub(super) async fn delete_unused_state(
             }
         }
         let disk = disk.clone();
+        // This deletes those of `deletable` that have not been open since the previous round, and returns the other
+        // closed stores.
         let deleted = tokio::task::spawn_blocking(move || disk.delete_unused(&deletable)).await;
         unused = deleted.map_err(|error| StreamsError::System(error.to_string()))??;
     }
@@ -162,6 +166,8 @@ async fn is_in_changelog(
     let Some((origin, position)) = origin.zip(disk.offset(store, *partition)?) else { return Ok(true) };
 
     let name = format!("{}-{store}-changelog", instance.id);
+    // The topic does not count as required, so the look-up does not wait for it. Another id means that it was
+    // recreated.
     if topics::look_up(admin, [name.clone()].into(), |_| false).await?.get(&name).is_none_or(|topic| topic.id != origin)
     {
         return Ok(false);

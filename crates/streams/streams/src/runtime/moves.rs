@@ -27,16 +27,19 @@ use crate::topology::TopicKind;
 /// A read-only topic configuration that changes with each restore and each failover of the cluster.
 const LOSS_ID: &str = "vltava.loss.id";
 
-/// Sets the instance's origin, and returns all committed offsets of the group.
-/// The origin is what each commit saves about its cluster: the cluster id, the loss id, and a number that rises with
-/// each move. If the last commits are from another cluster, this also rolls back or checks the internal topics.
+/// Sets the instance's origin, and returns the group's committed offsets, or none for an application without state. The
+/// origin is what each commit saves about its cluster: the cluster id, the loss id, and a number that rises with each
+/// move to another cluster. If the last commits are from another cluster, this also rolls the internal topics back to
+/// those offsets, or checks them. `describer` is a second client, for the requests that the tests' simulated cluster
+/// does not support.
 pub(super) async fn check(
     instance: &Instance,
     admin: &Admin,
     describer: &SupervisorAdmin,
     cluster_id: String,
 ) -> Result<Commits, Fault> {
-    // An application without state of its own has nothing that could disagree with its offsets.
+    // An application without state of its own has nothing that could disagree with its offsets. A global store is
+    // filled from its topic, without the group's offsets.
     if instance.plan.stores.iter().all(|store| store.is_global) && internal_topics(instance).next().is_none() {
         instance.origin.get_or_init(|| Origin { cluster_id, ..Origin::default() });
         return Ok(Commits::new());
@@ -44,27 +47,31 @@ pub(super) async fn check(
 
     let commits = group_offsets(instance, describer).await?;
     let loss_id = loss_id(instance, describer).await;
+    // `own` has the commits for the topics that this topology reads. The group may have offsets in others too.
     let inputs: BTreeSet<&str> = instance.subtopologies.iter().flat_map(topics::inputs).map(String::as_str).collect();
     let own = || commits.iter().filter(|(input, _)| inputs.contains(&*input.topic));
     let origins: Vec<Origin> = own().filter_map(|(_, commit)| Origin::read(&commit.metadata)).collect();
 
-    // The loss id distinguishes the local stores of a rehearsal from those of a later failover to the same cluster.
-    // Stores save the number of moves, so a move adds the loss id's hash to it, and at least 1.
+    // A local store saves the cluster id and `moves`, and counts as diverged if either changes. A trial failover and a
+    // later real one lead to the same cluster, but have different loss ids. So a move adds 1 plus the loss id's hash,
+    // which keeps their stores apart.
     let step = 1 + loss_id.as_ref().map_or(0, |id| i64::from(murmur2(id.as_bytes())));
     let moves = origins
         .iter()
         .map(|origin| origin.moves.saturating_add(if origin.cluster_id == cluster_id { 0 } else { step }))
         .max();
 
-    // A commit in this cluster shows that an instance has passed these checks.
+    // One commit in this cluster shows that an instance has passed these checks after the move, so they are not
+    // repeated.
     let has_moved = !origins.is_empty() && origins.iter().all(|origin| origin.cluster_id != cluster_id);
     // An unchanged loss id means that the move has lost nothing, so the offsets fit the topics.
     let is_exact = loss_id.as_ref().is_some_and(|id| origins.iter().all(|origin| origin.loss_id == *id));
     let origin = Origin { cluster_id, loss_id: loss_id.unwrap_or_default(), moves: moves.unwrap_or(0) };
     instance.origin.get_or_init(|| origin);
 
-    // A mark is a commit's record of a topic, under a hash that includes the cluster id. A commit with marks, but none
-    // for its own input, is from another cluster.
+    // A commit's metadata has a mark for each topic in use, under a hash of the topic's name and the cluster id. So a
+    // commit with marks, but none for its own input, is from another cluster. Without an origin, which earlier versions
+    // did not save, that cluster is unknown and nothing can be checked.
     let is_unverifiable = |(input, commit): (&TopicPartition, &CommittedOffset)| {
         TopicMark::read(&commit.metadata).next().is_some()
             && instance.any_saved_mark(&commit.metadata, &input.topic).is_none()
@@ -132,6 +139,7 @@ async fn loss_id(instance: &Instance, admin: &SupervisorAdmin) -> Option<String>
     let described = admin.describe_configs(resources, DescribeConfigs::default()).await;
     let values =
         described.into_values().flatten().map(|entries| entries.into_iter().find(|entry| entry.name == LOSS_ID));
+    // The empty id sorts first, so `max` prefers a topic that has one.
     values.map(|entry| entry.and_then(|entry| entry.value).unwrap_or_default()).max()
 }
 
@@ -147,6 +155,7 @@ async fn check_repartition_topics(
 ) -> Result<(), Fault> {
     let read = instance.subtopologies.iter().flat_map(|subtopology| &subtopology.repartition_source_topics);
     let names: BTreeSet<String> = read.map(|topic| topic.name.clone()).collect();
+    // The filter selects the topics for which `look_up` waits a moment if they are missing.
     let found = topics::look_up(admin, names.clone(), |_| true).await?;
 
     // A missing topic is a problem only if a commit has a mark for it, which shows that the topic was in use.

@@ -45,14 +45,15 @@ pub(super) struct Output {
     ends: EndOffsets,
     /// Partition counts, which are looked up again after each commit.
     partition_counts: HashMap<Arc<str>, i32>,
-    /// Chooses the partition of the records without a key. It changes with each run.
+    /// Chooses the partition of the records without a key. It changes with each call of `send_records`.
     turn: u32,
     /// The number of records that overflows have sent since the last [`Output::send`], or their first error.
     overflowed: Result<u64, Fault>,
 }
 
 /// Lets the tasks of this thread produce in the middle of a record. The I/O threads send the records meanwhile.
-/// A task calls the result when one record has filled its output buffer. The call blocks the stream thread.
+/// A task calls the result when one record has filled its output buffer, and then clears that buffer. The call blocks
+/// the stream thread.
 pub(super) fn overflow(output: Arc<Mutex<Output>>, stop: watch::Receiver<Signal>) -> Overflow {
     let runtime = tokio::runtime::Handle::current();
     // `cx` is the task's context, which has its buffered output.
@@ -131,7 +132,8 @@ impl Output {
     /// of records.
     async fn send_records(&mut self, task: &task::Context) -> Result<u64, Fault> {
         self.begin()?;
-        // The headers of all records are in one vector, from which each record takes its slice in order.
+        // A `ProducerRecord` borrows its headers as a slice. So those of all records are in one vector, from which each
+        // record takes its part in order. A name that is not UTF-8 becomes the replacement character.
         let headers = task.output().flat_map(|(_, record)| record.headers);
         let headers: Vec<_> = headers.map(|(key, value)| (str::from_utf8(key).unwrap_or("\u{fffd}"), value)).collect();
         let mut unused_headers = &headers[..];
@@ -167,7 +169,8 @@ impl Output {
         let count = runs.values().map(|records| records.len() as u64).sum();
         for (partition, run) in runs {
             // With exactly-once, the first record of a run to a repartition topic gets a stamp: a header that names the
-            // task's commit, so that a rollback can tell which commit wrote the run.
+            // task's commit. After a restore or a failover, the topics can be newer than the committed offsets, and the
+            // stamps show which records a later commit wrote. Any other run has no stamp.
             let stamp = task.stamp(partition.0).map(Stamp::to_bytes);
             let stamped = stamp.as_deref().map(|stamp| [run[0].headers, &[(Stamp::HEADER, Some(stamp))]].concat());
             let mut records = run;
@@ -179,6 +182,7 @@ impl Output {
             self.pending.push_back((partition, Box::pin(deliveries.written())));
         }
 
+        // This returns the errors of earlier sends, and waits while too many are unacknowledged.
         self.settle(MAX_PENDING_SENDS).await?;
         Ok(count)
     }
@@ -204,7 +208,8 @@ impl Output {
                     break;
                 }
             };
-            // A duplicate may have no offset. The store then keeps that of an earlier commit, and replays a little more.
+            // A duplicate may have no offset. The state store then keeps the offset of an earlier commit, and replays a
+            // little more.
             match last.and_then(|last| last.offset) {
                 Some(offset) => self.ends.insert(partition, offset + 1),
                 None => self.ends.remove(&partition),

@@ -27,6 +27,7 @@ impl ErrorKeys {
             let continues = match failure.kind {
                 FailureKind::Decode => self.decode,
                 FailureKind::Encode => self.encode,
+                // This is a failure of user code. The handler is not called for a panic.
                 _ => self.process,
             };
             match (continues, &self.dead_letter_topic) {
@@ -126,8 +127,10 @@ fn read(pairs: Vec<(&str, &str)>) -> Result<(StreamsConfig, Vec<KeyWarning>), Co
             continue;
         }
         if let Some(key) = key.strip_prefix("topic.") {
+            // A key that no topic is known to have gets a warning, but still goes to the brokers.
             warnings.extend(key_warnings::of_topic(key));
             config.topic_configs.insert(key.to_owned(), value.to_owned());
+        // Streams accepts these keys but ignores them, or sets them on its clients itself.
         } else if key_warnings::has_no_effect(key) {
             warnings.push(KeyWarning::WithoutEffect(key.to_owned()));
         } else {
@@ -135,6 +138,7 @@ fn read(pairs: Vec<(&str, &str)>) -> Result<(StreamsConfig, Vec<KeyWarning>), Co
             match key_warnings::split_prefix(key) {
                 ("", name) => shared.push((name, value)),
                 ("producer.", name) => of_producer.push((name, value)),
+                // The other prefixes are `consumer.` and `main.consumer.`.
                 (_, name) => of_consumer.push((name, value)),
             }
         }
@@ -157,7 +161,7 @@ fn read(pairs: Vec<(&str, &str)>) -> Result<(StreamsConfig, Vec<KeyWarning>), Co
         let [of_consumer, of_producer] =
             [&consumer_warnings, &producer_warnings].map(|raised| raised.iter().find(is_about_key));
         let warning = match prefix {
-            // A key without a prefix is ignored only if both clients ignore it.
+            // A key without a prefix gets a warning only if both clients have raised one.
             "" => of_producer.and(of_consumer),
             "producer." => of_producer,
             _ => of_consumer,

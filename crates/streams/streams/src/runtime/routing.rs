@@ -56,12 +56,13 @@ impl Streams {
         self.locate_route(store, route(&SharedCodec::new(codec).bound(field), key)?)
     }
 
-    /// Finds the partition that a key's hash selects, and the instances that have it.
+    /// Finds the partition that `route`, the hash of a key, selects, and the instances that have that partition.
     fn locate_route(&self, store: &str, route: Route) -> Result<KeyLocation, QueryError> {
         let (info, subtopology) = self.find_store(store)?;
         let routes = self.instance.routes.lock();
         let count = subtopology.and_then(|index| routes.task_counts.get(index));
-        // A global store has no task count, and is kept under partition 0.
+        // A global store has no task count, and is kept under partition 0. The result is also 0 for a key that encodes
+        // to null, and before this instance has determined the task counts.
         let partition = count.and_then(|count| route.partition(*count)).unwrap_or(0);
         // The endpoints whose tasks satisfy `has`. Every instance has a global store, so all match for that.
         let hosts = |has: fn(&Assignment, &TaskId) -> bool| -> Vec<String> {
@@ -70,6 +71,8 @@ impl Streams {
             hosts.map(|(host, _)| host.clone()).collect()
         };
         let is_local = self.instance.stores.has(info.id, partition);
+        // This instance's own state is newer than `routes`, which is from the last heartbeat. A task is active on one
+        // host only, but any host will do for a global store.
         let active = match is_local {
             true => self.instance.config.application_server.clone(),
             false => hosts(|tasks, task| tasks.active.contains(task)).pop(),

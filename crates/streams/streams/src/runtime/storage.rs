@@ -62,6 +62,7 @@ impl StateDirectory {
 
     pub fn open_database(&self, memory_bytes: usize) -> Result<Arc<Disk>, Fault> {
         let path = self.path.join("stores");
+        // `open` returns `None` for corrupt files.
         let disk = Disk::open(&path, memory_bytes)?;
         disk.ok_or_else(|| Fault::Corrupt(format!("the files in {} are corrupt", path.display())))
     }
@@ -209,7 +210,8 @@ pub(super) struct Claim {
     backends: BTreeMap<StoreId, LocalCopy>,
     /// The stores whose saved offsets are no longer in their changelogs.
     pub stale: BTreeSet<StoreId>,
-    /// The committed marks at which the stores were written to their changelogs, in case the next commit fails.
+    /// A mark is what a commit records of a changelog: its id and its offsets. These are the committed marks at which
+    /// stores were written back to their changelogs. If the next commit fails, such a store still counts as current.
     pub rewritten: Vec<TopicMark>,
     claimed: Arc<Mutex<BTreeSet<TaskId>>>,
     released: Arc<Mutex<Released>>,
@@ -243,7 +245,8 @@ impl Claim {
         Ok(())
     }
 
-    /// Returns the backend of a store. It is emptied if it is stale, or was not built from the topic `origin`.
+    /// Returns the backend of a store, which is the map that holds its committed state. A store of the task is emptied
+    /// if it is stale, or was not built from the topic `origin`.
     pub fn backend(
         &mut self,
         storage: &Storage,
@@ -252,7 +255,7 @@ impl Claim {
     ) -> Result<Arc<dyn Backend>, StoreError> {
         let is_stale = self.stale.remove(&store.id);
         let known = self.backends.get(&store.id).filter(|(known, _)| *known == origin && !is_stale);
-        // A global store has one backend that all tasks share.
+        // A global store has one backend that all tasks share, so a task never empties it.
         if let Some(backend) = storage.globals.get(&store.id).or(known.map(|(_, backend)| backend)) {
             return Ok(backend.clone());
         }

@@ -206,6 +206,7 @@ impl Tasks {
 
         let instance = self.instance.clone();
         let names = topics::all_names(&instance);
+        // With `|_| true`, the look-up waits a moment for any topic that is missing.
         let topics = topics::look_up(self.consumer.admin(), names.clone(), |_| true).await?;
         if let Some(missing) = names.iter().find(|name| !topics.contains_key(*name)) {
             return Err(Fault::Retry(format!("topic {missing} does not exist")));
@@ -275,7 +276,8 @@ impl Tasks {
     }
 
     /// Creates a claimed task with its stores. It starts as restoring or as a standby, and is not yet assigned to a
-    /// consumer.
+    /// consumer. `commits` has the offsets at which the inputs start, and `ranges` has the log start offset and the
+    /// high watermark of each changelog.
     fn create(&mut self, id: TaskId, topics: &Topics, commits: &Commits, ranges: &Ranges) -> Result<Hosted, Fault> {
         let Instance { plan, config, subtopologies, limits, .. } = &*self.instance;
         let subtopology = &plan.subtopologies[id.subtopology];
@@ -284,15 +286,21 @@ impl Tasks {
 
         // With -1, the task never waits for an empty input.
         let max_idle_ms = config.max_task_idle.map_or(-1, millis);
+        // An external topic is an input or an output that the user creates. The others are repartition topics and
+        // changelogs.
         let is_internal = |topic: &TopicId| plan.topics[topic.0].kind != TopicKind::External;
-        // The source topics whose keys the task checks against murmur2. A repartition topic uses that partitioner, so a
-        // topic that is joined with one must too. `checks_partitions` extends this to all joined topics.
+        // For these inputs, the task checks that each key is in the partition that murmur2 gives it. A repartition
+        // topic uses that partitioner, so a topic that is joined with one must too. `checks_partitions` extends the
+        // check to all joined topics, and makes a misplaced record an error.
         let hashed = subtopology
             .copartition_groups
             .iter()
             .filter(|group| plan.checks_partitions || group.iter().any(is_internal))
             .flatten()
             .filter(|topic| !is_internal(topic));
+        // `limits` says what the output topics accept. `host` lets an embedding interpreter take its lock around a run
+        // of records. `origin` identifies the cluster, and each commit saves it. With `saves_positions`, commits also
+        // save the changelogs' positions, which only transactions keep exact, and their lowest `min.compaction.lag.ms`.
         let options = TaskConfig {
             hashed_inputs: hashed.filter_map(|topic| Some((*topic, info(*topic)?.partitions))).collect(),
             checks_partitions: plan.checks_partitions,
@@ -310,7 +318,8 @@ impl Tasks {
         let claim = self.claims.get_mut(&id).expect("the task is claimed");
         let storage = &self.storage;
         let mut task = Task::new(plan, subtopology, id.partition, options, &mut |store| {
-            // A store is emptied if it was built from another topic than its current changelog.
+            // A backend is the map with a store's committed state. It is emptied if it was built from another topic id
+            // than that of its current changelog. `NO_ORIGIN` is the id for a store without a changelog.
             claim.backend(storage, store, store.changelog.and_then(info).map_or(NO_ORIGIN, |topic| topic.id))
         })?;
         task.set_overflow(self.overflow.clone());
@@ -324,13 +333,17 @@ impl Tasks {
                 let definition = subtopology.definitions.iter().find(|definition| definition.store == store.name);
                 let definition =
                     (DEFINITION_KEY.to_vec(), definition.map(|definition| definition.entry().0.into_bytes()));
+                // `None` leaves the store's saved offset unchanged.
                 backend.write([(CLUSTER_KEY.to_vec(), Some(origin.tag())), definition].into(), None)?;
             }
+            // This is the changelog offset that the store has saved, from which the restoration continues. Without one,
+            // it starts at the beginning.
             let position = backend.offset(id.partition)?;
             let partition = partition(topic);
             let range = &ranges[&partition];
             let expires = topics::has_retention(subtopologies, &partition.topic);
-            // A later rise of the start counts as a truncation, unless retention may cause it.
+            // `known` has the offsets that the changelog is known to have had. A later rise of its start counts as a
+            // truncation, unless retention may cause it, which `i64::MAX` stands for.
             let start = if expires { i64::MAX } else { range.start };
             changelogs.push(Changelog {
                 store: store.id,
@@ -341,6 +354,7 @@ impl Tasks {
             });
         }
 
+        // An input topic may have fewer partitions than there are tasks. The input is then `None`.
         let has_partition = |topic| info(topic).is_some_and(|topic| id.partition < topic.partitions);
         let inputs = subtopology.sources.iter().map(|(topic, _)| has_partition(*topic).then(|| partition(*topic)));
         let state = if self.assigned.active.contains(&id) { TaskState::Restoring } else { TaskState::Standby };
@@ -448,6 +462,7 @@ impl Tasks {
             if hosted.lag == Some(0) {
                 tracing::info!(subtopology = id.subtopology, partition = id.partition, "the task is running");
                 hosted.start(&self.instance.clock, &self.waker)?;
+                // This makes the stores available to interactive queries.
                 hosted.publish(&self.instance.stores, id.partition);
                 let partition =
                     |offset: &InputOffset| Some((hosted.inputs[offset.input].partition.clone()?, offset.offset));
@@ -533,6 +548,7 @@ impl Tasks {
             other => return Ok(other),
         };
 
+        // Reading continues where the log diverges, or else where `auto.offset.reset` says.
         let next = if end.is_some() { end } else { self.reset_offsets(vec![input.clone()]).await?.remove(&input) };
         let next = next.ok_or_else(|| Fault::Retry(format!("cannot list the offsets of {input}")))?;
         let topic = &*input.topic;

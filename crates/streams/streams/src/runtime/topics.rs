@@ -28,9 +28,12 @@ pub(super) type Topics = BTreeMap<String, TopicInfo>;
 /// The log start offset and the high watermark of each partition.
 pub(super) type Ranges = BTreeMap<TopicPartition, Range<i64>>;
 
-/// Returns the sub-topologies as a group sees them. The lists are sorted, because the coordinator compares them.
+/// Converts the sub-topologies of `plan`, the application's built topology, into the form that its group gets. The
+/// lists are sorted, because the coordinator compares the topologies of the members.
 pub(super) fn describe(plan: &Plan, config: &StreamsConfig) -> Vec<Subtopology> {
     let name = |topic: &TopicId| plan.topics[topic.0].name.to_string();
+    // An external topic is an input or output topic that the user creates. Any other source or sink is a repartition
+    // topic.
     let is_external = |topic: &&TopicId| plan.topics[topic.0].kind == TopicKind::External;
     // The application's `topic.*` keys override an internal topic's configuration, except for the keys that the
     // topology fixes.
@@ -38,7 +41,7 @@ pub(super) fn describe(plan: &Plan, config: &StreamsConfig) -> Vec<Subtopology> 
         let topic = &plan.topics[id.0];
         let mut configs = topic.configs.clone();
         configs.extend(config.topic_configs.clone().into_iter().filter(|(key, _)| !topic.fixed_keys.contains(key)));
-        // With 0, the group derives the partition count, and the cluster's default replication factor applies.
+        // A partition count of 0 lets the group derive it, and a replication factor of 0 is the cluster's default.
         let partitions = if let TopicKind::Repartition { partitions: Some(count) } = topic.kind { count } else { 0 };
         let replication_factor = config.replication_factor.unwrap_or(0);
         InternalTopic { name: name(id), partitions, replication_factor, configs: configs.into_iter().collect() }
@@ -52,7 +55,9 @@ pub(super) fn describe(plan: &Plan, config: &StreamsConfig) -> Vec<Subtopology> 
     for (index, subtopology) in plan.subtopologies.iter().enumerate() {
         let sources = sorted(subtopology.sources.iter().map(|(topic, _)| *topic).collect());
         let sinks = sorted(subtopology.sinks.iter().copied().collect());
+        // A store has no changelog if that is disabled.
         let changelogs = sorted(subtopology.stores.iter().filter_map(|store| plan.stores[store.0].changelog).collect());
+        // The topics of a co-partition group must have the same partition count, as the inputs of a join do.
         let groups = subtopology.copartition_groups.iter().map(|group| sorted(group.iter().copied().collect()));
         described.push(Subtopology {
             id: index.to_string(),
@@ -144,6 +149,7 @@ pub(super) async fn look_up(
             let topic = match outcome {
                 Ok(topic) => TopicInfo { id: topic.id.to_bytes(), partitions: topic.partitions.len() as i32 },
                 Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => continue,
+                // `of_cluster` makes the error fatal if only an operator can fix it. Any other error is retried.
                 Err(error) => return Err(Fault::of_cluster(error.code(), &format!("cannot describe {name}: {error}"))),
             };
             topics.insert(name, topic);

@@ -44,7 +44,8 @@ pub(super) struct Worker {
     /// The assignment that the tasks follow.
     grant: Grant,
     tasks: Tasks,
-    /// The tasks' overflow shares it. Both run on this thread, so nothing waits for the lock.
+    /// The producer. A task also uses it through `overflow`, when a single record fills the task's output buffer. Both
+    /// run on this thread, so nothing waits for the lock.
     output: Arc<Mutex<Output>>,
     wakeup: Arc<Wakeup>,
     waker: Waker,
@@ -107,6 +108,7 @@ impl Worker {
         let waker = Waker::from(wakeup.clone());
         let tasks =
             Tasks::new(instance.clone(), storage.clone(), waker.clone(), overflow(output.clone(), stop.clone()))?;
+        // One member of each instance sets the group's number of standby replicas.
         let configures_group = thread == 0;
         let membership = Membership::join(instance.clone(), member_id, configures_group)?;
         Ok(Worker {
@@ -165,8 +167,8 @@ impl Worker {
             return Ok(());
         }
 
-        // The supervisor lists the topics periodically. A task fails with a retry if one of its topics was deleted or
-        // truncated.
+        // The instance's supervisor periodically publishes a snapshot of the topic ids and changelog offsets. If it
+        // shows that a task's topic was deleted or truncated, `Fault::Retry` restarts the tasks from their last commit.
         if self.snapshot.has_changed().unwrap_or(false)
             && let Some(snapshot) = &*self.snapshot.borrow_and_update()
         {
@@ -176,18 +178,22 @@ impl Worker {
         // Fence this thread's earlier producer before any task reads its offsets. This does nothing once it has
         // succeeded.
         self.output.lock().await.init().await?;
-        // An input topic that lacked a task's partition may have grown. Such a task opens again with it.
+        // An input topic that lacked a task's partition may have grown. `drop_grown` drops such a task, which must have
+        // committed, so that it opens again with that partition.
         if Instant::now() >= self.next_input_check && self.tasks.has_absent_inputs() {
             self.commit().await?;
             self.tasks.drop_grown().await?;
             self.next_input_check = Instant::now() + self.instance.config.consumer.client.metadata_max_age;
         }
+        // An assigned task is not open yet.
         if self.tasks.is_incomplete() {
             // Opening can take longer than a transaction may stay open, so the running tasks commit first.
             self.commit().await?;
             self.tasks.open().await?;
         }
 
+        // A task that has just started learns its inputs' end offsets here, so that it need not wait for an empty
+        // fetch.
         self.tasks.fetch_input_ends().await?;
         let mut wait = self.process().await?;
         if self.tasks.running().any(|(_, hosted)| hosted.task.needs_commit()) {
@@ -203,6 +209,7 @@ impl Worker {
 
         self.purge();
         self.report();
+        // After a commit, or while a task has records left, the next step follows without a fetch.
         if wait.is_zero() { Ok(()) } else { self.fetch(wait).await }
     }
 
@@ -255,8 +262,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Returns how long the thread may sleep.
-    /// Gives each running task one run of records, and passes its output to the producer.
+    /// Gives each running task one run of records, and passes its output to the producer. Returns how long the thread
+    /// may sleep.
     async fn process(&mut self) -> Result<Duration, Fault> {
         // No event signals the end of a restoration or that another thread has released a task, so the thread checks
         // often.
@@ -274,6 +281,7 @@ impl Worker {
     /// Waits up to `wait` for records and gives them to the tasks. An asynchronous call, a new grant or a signal ends
     /// the wait early.
     async fn fetch(&mut self, wait: Duration) -> Result<(), Fault> {
+        // This pauses the inputs whose buffers are full, and resumes the others.
         self.tasks.limit_buffers()?;
         let polled = tokio::select! {
             biased;
@@ -342,6 +350,8 @@ impl Worker {
         let mut is_ready = true;
 
         for (id, hosted) in self.tasks.running().filter(|(_, hosted)| hosted.task.needs_commit()) {
+            // The commit saves the least `min.compaction.lag.ms` of the task's changelogs together with their
+            // positions.
             hosted.task.set_compaction_lag(self.instance.compaction_lag_ms(id.subtopology));
             let prepared = hosted.task.prepare_commit(now)?;
             hosted.count(&mut self.metrics);
@@ -349,6 +359,7 @@ impl Worker {
             // The loop continues after a task that is not ready, so that all tasks make progress.
             is_ready &= prepared.is_some();
             for offset in prepared.into_iter().flatten() {
+                // An input has no partition if its topic has fewer partitions than the sub-topology has tasks.
                 let Some(partition) = hosted.inputs[offset.input].partition.clone() else { continue };
                 let (topic, _) = &plan.subtopologies[id.subtopology].sources[offset.input];
                 if plan.topics[topic.0].kind != TopicKind::External {
@@ -406,7 +417,7 @@ impl Worker {
             State::Rebalancing
         };
         self.metrics.tasks.extend(self.tasks.hosted.iter().map(|(id, hosted)| {
-            // Records that are fetched but not processed count as lag too.
+            // Records that are fetched but not processed count as lag too. `buffered` returns a count and a size.
             let buffered: usize = (0..hosted.inputs.len()).map(|input| hosted.task.buffered(input).0).sum();
             let lag = hosted.lag.map(|lag| lag + buffered as i64);
             let stream_time = hosted.task.stream_time();

@@ -99,9 +99,8 @@ impl ByteStore {
         self.written_end = self.written_end.max(self.saved_offset) + 1;
     }
 
-    /// Where the changelog ends after the next commit.
-    /// That is a number of records after the saved offset. If the task has written none since the last commit, it
-    /// repeats the position of that commit.
+    /// Where the changelog ends after the next commit, as a number of records after the saved offset. If the task has
+    /// written none since the last commit, this repeats the position of that commit.
     pub fn position(&self) -> Position {
         let pending = Position { offset: self.saved_offset, records: (self.written_end - self.saved_offset).max(0) };
         self.last_position.filter(|_| pending.records == 0).unwrap_or(pending)
@@ -146,6 +145,8 @@ impl ByteStore {
             return Ok(());
         }
 
+        // `split` divides the changelog key into the key, the time and the discriminator. It uses `timestamp` only for
+        // a layout that has no time in its key.
         let key = self.info.layout.split(key, timestamp).ok_or_else(|| self.info.corrupt())?;
         // The entry has already expired, and the backend has no entry at that time which it could replace.
         if self.committed_time < key.time && key.time < self.discarded_before {
@@ -254,6 +255,7 @@ impl ByteStore {
 
     /// Returns the time of the last version or deletion at or before `time`, and leaves its bytes in `self.value`.
     pub fn last_version(&mut self, key: &[u8], time: i64) -> Result<Option<i64>, StoreError> {
+        // `TimedKey::first` is the lowest position of a key at a time. A negative time counts as 0.
         let from = TimedKey::first(key, 0);
         let to = TimedKey::first(key, time.saturating_add(1));
         let mut value = std::mem::take(&mut self.value);
@@ -340,6 +342,7 @@ impl ByteStore {
             let key = TimedKey::from_entry_key(local)?;
             // A deleted version has no stored timestamp or value. It becomes a tombstone with the version's time.
             let (timestamp, value) = row.unzip();
+            // `join` is the inverse of `split`: it builds the changelog key.
             Some((self.info.layout.join(key), value.map(Vec::from), timestamp.unwrap_or(key.time)))
         };
         let page: Option<Vec<_>> = self.next_page(cursor)?.iter().map(record).collect();
@@ -363,8 +366,9 @@ impl ByteStore {
         Ok(page)
     }
 
-    /// Scans local keys, and merges the uncommitted writes into the backend's entries.
-    /// `visit` returns whether the scan continues.
+    /// Scans the local keys in `from..to`, in descending order with `reverse`, and merges the uncommitted writes into
+    /// the backend's entries. An uncommitted value of `None` is a deletion. `visit` gets each key with its stored
+    /// value, and returns whether the scan continues.
     fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut Visitor<'_>) -> Result<(), StoreError> {
         if from >= to {
             return Ok(());
@@ -422,12 +426,13 @@ impl ByteStore {
 
     /// Writes a large commit in several batches. The offset goes last, so a restore repeats the parts before a crash.
     fn write_in_parts(&self, mut writes: WriteBatch, offset: (i32, i64)) -> Result<(), StoreError> {
-        // A store without an offset counts as empty. With 0, it is rebuilt if its topic no longer starts there.
+        // A store without a saved offset counts as empty, which it is not after a partial write. So the offset 0 is
+        // saved first. The store is then rebuilt if its changelog no longer starts there.
         if self.backend.offset(offset.0)?.is_none() {
             self.backend.write(WriteBatch::new(), Some((offset.0, 0)))?;
         }
-        // The time goes first, because the backend must have no window after it. In a versioned store it stays last:
-        // a restore would otherwise expire a deletion early, and then keep an older version that follows it.
+        // The store's time goes first, because the backend must have no window after it. In a versioned store it stays
+        // last: a restore would otherwise expire a deletion early, and then keep an older version that follows it.
         let time = if self.info.layout == Layout::Versioned { None } else { writes.remove_entry(STORE_TIME_KEY) };
         let limit = self.backend.preferred_write_bytes();
         let mut part = Vec::new();

@@ -76,7 +76,7 @@ pub(super) struct CacheEntry<V> {
     pub pending_updates: u64,
     /// The cache's sequence number at the last update.
     pub sequence: u64,
-    /// The size of the value when it was last encoded or decoded.
+    /// The largest size that the value has had when it was encoded or decoded.
     pub encoded_bytes: usize,
 }
 
@@ -93,10 +93,12 @@ impl<V> Cache<V> {
         self.positions.get(key).copied()
     }
 
-    /// Adds an entry without a value. Returns its position and its estimated memory.
+    /// Adds an entry without a value, for a key that has none yet. Returns its position and its estimated memory.
     pub fn insert(&mut self, key: &[u8]) -> (usize, usize) {
         let key = CacheKey::new(key);
         let position = self.entries.len();
+        // The estimate includes the fixed size of the value that the caller will store. `resize` accounts for its
+        // encoded size.
         let bytes = key.len() + size_of::<CacheEntry<V>>() + size_of::<V>() + ENTRY_OVERHEAD;
         self.positions.insert(key.clone(), position);
         let record = RecordContext::default();

@@ -57,11 +57,13 @@ pub(crate) struct Disk {
     /// Held by the thread that seals the memtable.
     sealing: Mutex<()>,
     corruption: OnceLock<String>,
+    /// The backend of each store that has been opened, by its `name`. `delete_unused` removes the entries of closed
+    /// ones.
     opened: Mutex<BTreeMap<Vec<u8>, Weak<DiskBackend>>>,
 }
 
 impl Disk {
-    /// Opens or creates the database. Returns `None` if its files are corrupt.
+    /// Opens or creates the database. Returns `None` if its files are corrupt, so that the stores must be rebuilt.
     ///
     /// The block cache gets three eighths of the memory. A memtable gets a tenth by fjall's estimate, and its real memory
     /// is about 1.5 times that. Up to three are alive: the active one, the one being flushed, and one that fjall has not

@@ -72,6 +72,7 @@ impl Layout {
 
     /// The headers of a changelog record with a value. Java recognizes a suppression buffer's format by `v` = 3.
     pub fn changelog_headers(self) -> Headers<'static> {
+        // This is one encoded header. Its key `v` and its value 3 each follow a length of four bytes.
         Headers(if self == Layout::Suppress { b"\0\0\0\x01v\0\0\0\x01\x03" } else { &[] })
     }
 
@@ -80,12 +81,14 @@ impl Layout {
         self.split(key, timestamp).filter(|_| self.is_timed()).map(|key| key.time)
     }
 
-    /// The inverse of [`Layout::split`].
-    /// It builds the changelog key. The discriminator distinguishes the entries of one key and time.
+    /// Builds the changelog key, as the inverse of [`Layout::split`]. The discriminator distinguishes the entries of
+    /// one key and time.
     pub(super) fn join(self, parts: TimedKey<'_>) -> Vec<u8> {
         let mut key = parts.key.to_vec();
         match self {
+            // Java's key ends with the time and a sequence number of four bytes.
             Layout::Window { .. } | Layout::Join => put_window_suffix(&mut key, parts.time, parts.discriminator as i32),
+            // The arguments are the session's start and end. The key gets the end first.
             Layout::Session => put_session_suffix(&mut key, parts.discriminator, parts.time),
             // A versioned store has its time in the record's timestamp, and the other layouts have none.
             _ => {}

@@ -23,12 +23,14 @@ pub struct Materialized {
     pub(crate) in_memory: bool,
     pub(crate) has_changelog: bool,
     pub(crate) emits_every_update: bool,
+    /// What the store is built for, by aspect. See `built_for`.
     pub(crate) aspects: BTreeMap<String, String>,
     changelog_configs: BTreeMap<String, String>,
 }
 
 impl Materialized {
-    /// A store with the default options.
+    /// A store with the default options: it is on disk, has a changelog, keeps only the latest version of each row, and
+    /// does not expire rows apart from closed windows.
     pub fn new(name: impl Into<String>) -> Materialized {
         Materialized {
             name: name.into(),
@@ -96,7 +98,7 @@ impl Materialized {
         self
     }
 
-    /// Names the operator, unless a caller has.
+    /// Sets the aspect `operator`, unless it is already set.
     pub(crate) fn of_operator(mut self, operator: &str) -> Materialized {
         self.aspects.entry("operator".to_owned()).or_insert_with(|| operator.to_owned());
         self

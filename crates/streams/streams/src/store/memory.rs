@@ -15,6 +15,7 @@ pub(crate) struct MemoryBackend(RwLock<Content>);
 #[derive(Default)]
 struct Content {
     entries: BTreeMap<Box<[u8]>, Box<[u8]>>,
+    /// The next offset to read from each partition of the changelog.
     offsets: BTreeMap<i32, i64>,
 }
 
@@ -34,6 +35,8 @@ impl Backend for MemoryBackend {
         Ok(())
     }
 
+    /// Applies the batch, in which the value `None` deletes its key. `offset` is a partition of the changelog and the
+    /// next offset to read from it. One lock covers both, so they change together.
     fn write(&self, batch: WriteBatch, offset: Option<(i32, i64)>) -> Result<(), StoreError> {
         let mut content = self.0.write();
         for (key, value) in batch {

@@ -81,6 +81,7 @@ impl Stores {
         kind: &str,
         fits: fn(Layout) -> bool,
     ) -> Result<Query<K, V>, QueryError> {
+        // A store without codecs is internal to an operator. `both` holds the `Codecs` with their types erased.
         let info = self.infos.iter().find(|info| info.name == name && info.codecs.is_some());
         let info = info.ok_or_else(|| QueryError::UnknownStore(name.to_owned()))?;
         let codecs = info.codecs.as_ref().and_then(|codecs| codecs.both.downcast_ref::<Codecs<K, V>>());
@@ -163,7 +164,7 @@ impl<K: Data, V: Data> WindowQuery<K, V> {
         self.0.collect(&|store| self.0.codecs.fetch(store, key, from, to))
     }
 
-    /// Returns the windows of all keys that start in `from..=to`, earliest first.
+    /// Returns the windows of all keys that start in `from..=to`, earliest first. The times are in milliseconds.
     pub fn fetch_all(&self, from: i64, to: i64) -> Result<Vec<(Windowed<K>, V)>, QueryError> {
         let Codecs { key, value } = &self.0.codecs;
         let mut windows = self.0.collect(&|store| {
@@ -171,6 +172,8 @@ impl<K: Data, V: Data> WindowQuery<K, V> {
             let mut cursor = ByteStore::times(from.max(store.first_visible()), to);
             let mut windows = Vec::new();
             while let Some(page) = store.next_timed(&mut cursor)? {
+                // `encoded` is the key. The entry has the window's start, and the layout its size. `decode_row` takes
+                // the key only to name it in an error.
                 for (encoded, entry) in page {
                     windows.push((
                         entry.window(store.info.layout, key.decode(&encoded)?),
@@ -180,6 +183,7 @@ impl<K: Data, V: Data> WindowQuery<K, V> {
             }
             Ok(windows)
         })?;
+        // Each local partition was scanned separately, so the results must be merged.
         windows.sort_by_key(|(window, _)| window.start);
         Ok(windows)
     }

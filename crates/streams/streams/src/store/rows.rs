@@ -94,6 +94,7 @@ impl<K: Data, V: Data> Rows<K, V> {
         let entry = &mut cache.entries[position];
         entry.value = value.map(Arc::new);
         entry.record.timestamp = timestamp;
+        // `resize` records the value's encoded size, and returns by how much it has grown.
         cx.cache_bytes += bytes + entry.resize(encoded_bytes);
         Ok(position)
     }
@@ -159,7 +160,10 @@ impl<K: Data, V: Data> RowWriter<K, V> {
     }
 
     /// Applies `fold` to the row under `key`. The row's timestamp becomes the larger of its own and the record's.
-    /// `decoded_key` saves decoding `key`, if the caller has it.
+    /// `decoded_key` saves decoding `key`, if the caller has it. An error in the `Flow` stops the task.
+    ///
+    /// With a cache, the update stays pending until `flush` writes the row. It emits one change for all pending
+    /// updates, unless the table emits every update.
     pub fn update(&self, cx: &mut Context, key: &[u8], decoded_key: Option<&K>, fold: Fold<'_, V>) -> Flow {
         let rows = &*self.rows;
         // Without a cache, the row is read, folded and written at once. `i64::MAX` selects the latest version.
@@ -177,6 +181,7 @@ impl<K: Data, V: Data> RowWriter<K, V> {
 
         let position = rows.load(cx, key)?;
         let emits_now = self.port.is_some() && rows.emits_every_update.load(Relaxed);
+        // `record` has the timestamp, the headers and the input position of the record that is being processed.
         let (cache, record) = cx.state_and_record(rows.cache);
         let entry = &mut cache.entries[position];
         // The old value is the one that was last emitted: that before the first pending update, or before each one if
@@ -195,7 +200,9 @@ impl<K: Data, V: Data> RowWriter<K, V> {
 
         // The store would not keep an aggregate that is written as null, so the cache must not either.
         entry.value.take_if(|value| rows.value.codec.is_null(value));
+        // `flush` writes the row as if this record were still the current one.
         entry.record.copy_from(record, timestamp);
+        // The flush writes the rows in the order of these numbers, which is that of their last updates.
         cache.sequence += 1;
         entry.sequence = cache.sequence;
         entry.pending_updates += 1;
@@ -207,6 +214,7 @@ impl<K: Data, V: Data> RowWriter<K, V> {
             cx.cache_bytes += entry.resize(encoded.map_or(0, |bytes| bytes.len()));
         }
 
+        // The flag makes the task run its flush hooks, which call `flush`.
         cx.has_dirty_cache = true;
         self.note_age(cx, key, timestamp);
         if !emits_now {
@@ -330,6 +338,7 @@ impl<K: Data, V: Data> RowWriter<K, V> {
         if let Some(history) = self.rows.history {
             let timestamp = cx.timestamp();
             let store = cx.store(self.rows.store)?;
+            // The store's time is the largest timestamp that it has received.
             if timestamp < store.time() - history {
                 return cx.drop_late_record();
             }

@@ -23,7 +23,7 @@ impl<K: Data, V: Data> Codecs<K, V> {
         ErasedCodecs { both: Box::new(self.clone()), key: Box::new(self.key.clone()) }
     }
 
-    /// Reads a row. `time` selects the version in a versioned store.
+    /// Reads a row. `time` selects the version in a versioned store. The stored timestamp is discarded.
     /// A key that is encoded as null has no row.
     pub(crate) fn get(&self, store: &mut ByteStore, key: &K, time: i64) -> Flow<Option<V>> {
         let Some(key) = self.key.to_vec(Some(key))? else { return Ok(None) };
@@ -32,7 +32,8 @@ impl<K: Data, V: Data> Codecs<K, V> {
         Ok(self.value.decode_option(&key, stored.map(|(_, value)| value))?)
     }
 
-    /// Reads the first `limit` rows in a range of encoded keys. Each row comes with its encoded key.
+    /// Reads the first `limit` rows from the start to the end in `range`, in the order of their encoded keys. Each row
+    /// comes with its encoded key. A bound whose key is encoded as null counts as unbounded.
     pub(super) fn range(&self, store: &ByteStore, range: [Bound<&K>; 2], limit: usize) -> Flow<Vec<(Vec<u8>, K, V)>> {
         if store.info.layout == Layout::Versioned {
             let problem = format!("versioned store {} has no range scans; use `get`", store.info.name);
@@ -47,7 +48,7 @@ impl<K: Data, V: Data> Codecs<K, V> {
                 key.map(|key| [&key, &[0][..usize::from(is_successor)]].concat())
             }),
         };
-        // The second argument of `encode` says whether the bound is the end.
+        // `keys` starts the scan. The empty key is the lowest start, and `None` scans to the end.
         let mut cursor =
             ByteStore::keys(&encode(range[0], false)?.unwrap_or_default(), encode(range[1], true)?.as_deref());
         let mut rows = Vec::new();
@@ -56,6 +57,7 @@ impl<K: Data, V: Data> Codecs<K, V> {
         {
             for entry in page.into_iter().take(limit - rows.len()) {
                 let key = self.key.decode(&entry.key)?;
+                // `decode_row` takes the key only to name the row in an error.
                 let value = self.value.decode_row(&entry.key, &entry.value)?;
                 rows.push((entry.key, key, value));
             }
@@ -174,6 +176,7 @@ impl Topology {
     ) -> WindowStore<K, V> {
         let options = store.into();
         let size = millis(size);
+        // Commits save this aspect of the store, so that a later start notices a changed window size.
         self.define(&options.name, "windows", &format!("{size} ms"));
         let layout = Layout::Window { size };
         let retention = self.window_retention(&options, size);

@@ -116,6 +116,7 @@ pub(crate) struct Context {
     pub(super) drop_logs: DropLogs,
     /// The part of the input record that cannot be decoded, until the failure is reported.
     pub(super) failed_part: Option<RecordPart>,
+    /// Whether a timestamp that does not seem to be in milliseconds is an error instead of a warning.
     pub(super) checks_timestamps: bool,
     pub(super) output: RecordQueue<Destination>,
     pub(super) overflow: Option<Overflow>,
@@ -134,12 +135,17 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// `stores` is indexed by `StoreId`, and has `None` for a store that this task does not use.
+    /// Creates the context of the task for one partition. `plan` is the topology that is ready to run. `stores` is
+    /// indexed by `StoreId`, and has `None` for a store that this task does not use.
     pub(super) fn new(plan: &Plan, partition: i32, config: TaskConfig, stores: Vec<Option<ByteStore>>) -> Context {
         let topics: Vec<_> = plan.topics.iter().map(|topic| topic.name.clone()).collect();
-        // With exactly-once, repartition records get a stamp: a header that names the commit which writes them.
+        // With exactly-once, which `saves_positions` indicates, repartition records get a stamp: a header that names
+        // the commit which writes them. If the application must return to an earlier commit, as after a restore of the
+        // cluster, the stamps show which records came after it.
         let is_stamped = |kind| config.saves_positions && matches!(kind, &TopicKind::Repartition { .. });
         let is_stamped = plan.topics.iter().map(|topic| &topic.kind).map(is_stamped).collect();
+        // No record is being processed yet, so `record` is a placeholder. The plan has only the numbers of the clocks
+        // and the slots, and each slot gets its value at its first use.
         Context {
             stamp: Stamp::default(),
             is_stamped,
@@ -186,7 +192,8 @@ impl Context {
         result
     }
 
-    /// Runs `run` with `record` as the current record. After an error, `record` stays current for the error message.
+    /// Runs `run` with `record` as the current record. After an error, which stops the task, `record` stays current for
+    /// the error message.
     pub fn with_record(&mut self, record: &mut RecordContext, run: impl FnOnce(&mut Context) -> Flow) -> Flow {
         std::mem::swap(&mut self.record, record);
         run(self)?;
@@ -348,7 +355,8 @@ impl Context {
         &self.topics[topic.0]
     }
 
-    /// The header for the first record of a run, if the topic needs one.
+    /// The header for the first record of a run, if the topic needs one. A run is the records that the task produces to
+    /// one partition at once.
     pub fn stamp(&self, topic: TopicId) -> Option<Stamp> {
         (self.is_stamped.get(topic.0) == Some(&true)).then_some(self.stamp)
     }
@@ -381,6 +389,7 @@ impl Context {
             return Err(self.fatal(kind, error));
         }
         let failure = self.failure(kind, error);
+        // `skip_record` only counts and logs the failure.
         match self.config.error_handler.decide(&failure) {
             ErrorAction::Stop => return Err(TaskError::Record(Box::new(failure))),
             ErrorAction::Skip => self.skip_record("skipping a record", &failure),

@@ -16,8 +16,8 @@ impl Context {
 
     /// Appends one dead letter to the output. `origin` is the record context in which the failure occurred.
     fn write_dead_letter(&mut self, DeadLetter { topic, failure, origin }: DeadLetter, input: Option<&RecordRef<'_>>) {
-        // The failure may belong to an earlier record, as when a cache is flushed. The bytes of that record are gone,
-        // so its dead letter has only headers.
+        // `self.record` is the context of the current input. The failure may belong to an earlier record, as when a
+        // cache is flushed. The bytes of that record are gone, so its dead letter has only headers.
         let input = input.filter(|_| (origin.topic, origin.offset) == (self.record.topic, self.record.offset));
         let mut headers = origin.headers;
         for (name, value) in [
@@ -36,7 +36,8 @@ impl Context {
 
         let (key, value) = input.map_or((None, None), |input| (input.key, input.value));
         let mut record = RecordRef { key, value, timestamp: origin.timestamp.max(0), headers: Headers(&headers) };
-        // The headers still give the position of an input that is too large to copy.
+        // If the record is too large, the dead letter is written without its value, and its headers still give the
+        // position of the input. The check also fails without a key for a compacted topic, which this does not remedy.
         if self.check_output(topic, record).is_err() {
             record.value = None;
         }

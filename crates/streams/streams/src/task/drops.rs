@@ -78,8 +78,9 @@ impl Context {
         Ok(())
     }
 
-    /// Fails, or warns once, if the record is not in the partition to which a repartition topic sends its key.
-    /// Only a topology with `check_partitions` fails.
+    /// Fails, or warns once for each topic, if the current record is not in the partition that murmur2 gives `key`. A
+    /// repartition topic uses murmur2, so a join with one would miss the record. Only a topology with
+    /// `check_partitions` fails. Without it, only the sources of tables call this.
     pub fn check_partition(&mut self, key: &[u8]) -> Flow {
         // `hashed_inputs` has the joined topics that must be partitioned by murmur2, with their partition counts.
         let is_misplaced = |(topic, partitions): &(_, i32)| {
@@ -90,6 +91,7 @@ impl Context {
             let problem = "the record is not in the partition of its key, so a join would miss it; produce with murmur2 \
                 (librdkafka: partitioner=murmur2_random) and the same key bytes, or read the topic as a stream and \
                 call `repartition`; if all joined topics share another partitioner, turn off `check_partitions`";
+            // The error handler cannot skip a `fatal` error.
             return Err(self.fatal(FailureKind::Process, problem.into()));
         }
         // Removing the topic ends its checks, so the task warns only once.

@@ -69,9 +69,9 @@ impl Input {
         cx.record.set_headers(record.headers.0);
     }
 
-    /// Decodes the first record. Records that fail go to the error handler.
-    /// Its timestamp is left in `head_time`. Returns a pause if a codec must first wait for work, such as fetching a
-    /// schema.
+    /// Decodes the first record unless it is decoded already, and leaves its timestamp in `head_time`. A record that
+    /// fails goes to the error handler, and the next one is tried. Returns a pause if a codec must first wait for work,
+    /// such as fetching a schema. An error in the `Flow` stops the task.
     #[inline]
     fn decode_head(&mut self, cx: &mut Context) -> Flow<Option<Pause>> {
         while self.head_time.is_none()
@@ -81,7 +81,8 @@ impl Input {
             cx.record.topic = Some(self.topic);
             cx.record.offset = offset;
             let error = match self.source.decode(cx, &record) {
-                // `check_timestamp` looks for a time that is not in milliseconds.
+                // Durations can be added to a timestamp up to `MAX_TIMESTAMP` without an overflow. `check_timestamp`
+                // looks for a time that is not in milliseconds.
                 Ok(timestamp @ 0..=MAX_TIMESTAMP) => match cx.check_timestamp(timestamp) {
                     Ok(()) => {
                         self.head_time = Some(timestamp);
@@ -92,8 +93,10 @@ impl Input {
                 Ok(timestamp) => {
                     format!("the timestamp {timestamp} is out of range; set one with `with_timestamps`").into()
                 }
+                // `fetch` returns the future to wait for. The record stays in the queue, and is decoded again later.
                 Err(CodecError::NotReady(fetch)) => return Ok(Some(Pause::Codec(fetch()))),
                 Err(CodecError::Invalid(error)) => error,
+                // The codec cannot work and the record is not at fault, so the error handler must not skip it.
                 Err(CodecError::Unavailable(error)) => return Err(cx.fatal(FailureKind::Decode, error)),
             };
 
@@ -101,7 +104,9 @@ impl Input {
             // is skipped.
             self.enter(cx, offset, &record, record.timestamp);
             cx.fail(FailureKind::Decode, error)?;
+            // `decode` may have noted whether the key or the value is invalid. `fail` has reported that.
             cx.failed_part = None;
+            // If the handler has chosen a dead letter topic, this writes the record's original bytes to it.
             cx.write_dead_letters(Some(&record));
             // The offset has moved past the skipped record.
             cx.needs_commit = true;
@@ -138,6 +143,8 @@ impl Input {
         self.time = self.time.max(timestamp);
         cx.counters.processed += 1;
         cx.needs_commit = true;
+        // The source passes on the key and the value that it has decoded. The operators may leave dead letters to
+        // write.
         self.source.forward(cx, &record)?;
         cx.write_dead_letters(Some(&record));
         self.queue.pop();

@@ -35,12 +35,13 @@ impl OutputLimits {
 }
 
 impl Context {
-    /// Fails if `topic` is known to reject the record.
-    /// That is a null key for a compacted topic, or a size above the limit. `limit` is the number of bytes with the
-    /// name of the key that sets it.
+    /// Fails if `topic` is known to reject the record: for a null key if it is compacted, or for a size above the
+    /// producer's or the topic's limit.
     #[inline]
     pub(super) fn check_output(&self, topic: TopicId, record: RecordRef<'_>) -> Result<(), CodecError> {
+        // Only the test driver has no limits.
         let Some(limits) = &self.config.limits else { return Ok(()) };
+        // This is the lowest limit so far, in bytes, with the name of the configuration key that sets it.
         let mut limit = limits.producer;
         // A topic that is chosen at run time has no entry, so only the producer's limit applies.
         if let Some((max_bytes, is_compacted)) = limits.topics.get(topic.0) {
@@ -54,6 +55,7 @@ impl Context {
         }
 
         // A cheap upper bound for a batch with only this record. The exact size is computed only near the limit.
+        // `headers.0` has the encoded headers.
         let bytes = record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len) + record.headers.0.len();
         if bytes + HEADER_LENGTH + MAX_RECORD_OVERHEAD <= limit.0 {
             Ok(())

@@ -73,8 +73,9 @@ impl Position {
     }
 }
 
-/// Names an exactly-once commit of a task. The first record of each run that the task sends to a repartition topic has
-/// it as a header. It applies to the later records of that producer too, so most records carry nothing.
+/// Names an exactly-once commit of a task, so that a rollback can tell which commit wrote a repartition record. Of the
+/// records that the task sends to one partition together, the first has it as a header. It applies to the later records
+/// of that producer too, so most records carry nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stamp {
     /// The hash of the task's first input topic, and its partition. A sub-topology's number can change.
@@ -155,7 +156,7 @@ impl TopicMark {
         self.id == murmur2(&id)
     }
 
-    /// Returns the marks in the metadata of a committed offset.
+    /// Returns the marks in the metadata of a committed offset. It skips the other named numbers, and malformed marks.
     pub fn read(metadata: &str) -> impl Iterator<Item = TopicMark> + use<> {
         CommitMetadata::entries(metadata).filter_map(|(name, end)| {
             let digits = name.strip_prefix('#')?;

@@ -18,6 +18,8 @@ pub(crate) struct CommitMetadata {
 }
 
 impl CommitMetadata {
+    /// The Base64 text. `partition_time` is the largest timestamp that was processed in the partition, and `clocks` has
+    /// the named numbers. Integers are big-endian, and each name follows its 32-bit length.
     pub fn encode(&self) -> String {
         let mut bytes = vec![VERSION];
         put_i64(&mut bytes, self.partition_time);
@@ -74,6 +76,7 @@ impl CommitMetadata {
         let mut clocks = Vec::new();
         // The metadata may end before the count, and then has no named numbers.
         for _ in 0..reader.i32().unwrap_or(0) {
+            // `sized` reads a 32-bit length and that many bytes. It fails both for missing bytes and for a null name.
             clocks.push((String::from_utf8(reader.sized()??.to_vec()).ok()?, reader.i64()?));
         }
         Some(CommitMetadata { partition_time, clocks })

@@ -240,8 +240,10 @@ impl Task {
             CommitMetadata::entries(&committed.metadata).filter(|(name, _)| name.starts_with(['!', '#', '+', '=']));
         self.cx.needs_commit |= self.evidence(committed.input).ne(saved);
 
-        // With exactly-once, the commit must also have a stamp and the current compaction lag, and commit numbers must
-        // keep rising.
+        // With exactly-once, a later start may have to roll the stores back to this commit, as after a failover to
+        // another cluster. For that, the commit needs a stamp, which names the task and numbers its commits, and the
+        // changelogs' `min.compaction.lag.ms`. If the stamp is missing or the lag has changed, the task commits again.
+        // Commit numbers continue above the saved one.
         if self.cx.config.saves_positions {
             let stamp = Stamp::read(&committed.metadata);
             let lag = CommitMetadata::number(&committed.metadata, COMPACTION_LAG).unwrap_or(0);
@@ -254,10 +256,13 @@ impl Task {
         // An offset without metadata may come from `auto.offset.reset`. A restart must not apply `latest` again.
         self.cx.needs_commit |= committed.metadata.is_empty();
 
+        // Metadata that another tool has written, for example in an offset reset, has no times. `partition_time` is the
+        // stream time of this input, and the task's is the largest of its inputs'.
         let Some(metadata) = CommitMetadata::decode(&committed.metadata) else { return };
         input.time = metadata.partition_time.clamp(-1, MAX_TIMESTAMP);
         self.cx.stream_time = self.cx.stream_time.max(input.time);
-        // Restore the operators' clocks by name. Each input has saved them, so the latest value wins.
+        // A clock is a time that an operator saves under a name with each commit. Each input's metadata has all clocks,
+        // so the latest value wins.
         for (name, saved) in metadata.clocks {
             if let Some((clock, _)) = self.subtopology.clocks.iter().find(|(_, known)| *known == name) {
                 let time = self.cx.clock(*clock);
@@ -305,12 +310,14 @@ impl Task {
             // timers.
             task.poll_calls()?;
             let pause = task.process_records(max_records)?;
+            // Operators can read both fields. An input with an unknown lag neither has lag nor is caught up.
             task.cx.has_lag = task.inputs.iter().any(Input::has_lag);
             let is_caught_up = task.inputs.iter().all(Input::is_caught_up);
             task.cx.caught_up_since = is_caught_up.then(|| task.cx.caught_up_since.unwrap_or(now));
             task.run(Hook::WallClock)?;
             task.poll_calls()?;
             task.limit_caches()?;
+            // This drops the uncommitted writes that have already expired, so that they reach only the changelog.
             task.cx.stores.iter_mut().flatten().for_each(ByteStore::discard_expired);
             // If calls have finished since the operator reached its limit, the task can continue at once.
             Ok(if matches!(pause, Pause::Calls) && task.cx.saturated_operators == 0 { Pause::Limit } else { pause })
@@ -419,7 +426,8 @@ impl Task {
         &self.cx
     }
 
-    /// Without an overflow, the output holds all results of a record.
+    /// Sets the function that produces the output early, while a record is still being processed. Without one, the
+    /// output holds all results of a record.
     pub fn set_overflow(&mut self, overflow: Overflow) {
         self.cx.overflow = Some(overflow);
     }
@@ -494,6 +502,7 @@ impl Task {
                     // A global store is built from the task's input, so it saves that offset.
                     true => task.inputs.first().and_then(Input::next_offset),
                     // If the changelog was recreated meanwhile, the store must still count as up to date.
+                    // `written_end` is a lower bound of the offset after the task's last record in the changelog.
                     false => store.info.changelog.and_then(changelog_end).map(|end| end.max(store.written_end)),
                 };
                 store.commit(offset.map(|offset| (partition, offset)))?;

@@ -104,7 +104,8 @@ impl<T: Copy> RecordQueue<T> {
     /// Copies a record to the end of the queue.
     #[inline]
     pub fn push(&mut self, tag: T, record: RecordRef<'_>) {
-        // Reclaim the popped records once they are at least half of all, so that the cost per record stays constant.
+        // `head` counts the popped records, and `len` the others. Reclaim the popped ones once they are at least half
+        // of all, so that the cost per record stays constant.
         if self.head > 0 && self.head >= self.len() {
             self.compact();
         }

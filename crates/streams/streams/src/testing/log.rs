@@ -56,6 +56,7 @@ impl<K: Data, V: Data> TestTopic<K, V> {
         let value = SharedCodec::new(value);
         TestTopic(Codecs {
             // `bound` tells each codec the topic and the part that it encodes, which a schema registry's codec needs.
+            // `written` marks the topic as one that the application writes.
             key: key.bound(Field::key(name).written()),
             value: value.bound(Field::value(name).written()),
         })

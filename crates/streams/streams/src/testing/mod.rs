@@ -94,6 +94,7 @@ pub struct TestDriver {
     /// The positions in the log of the records that no task has received yet.
     undelivered: VecDeque<usize>,
     stores: Stores,
+    /// The asynchronous work that must finish before the codecs can be used.
     preparations: Vec<Fetch>,
     waker: Arc<Relay>,
 }
@@ -167,6 +168,7 @@ impl TestDriver {
     /// Removes and returns the unread records of all output topics, in the order in which they were written.
     pub fn read_raw(&mut self) -> Vec<RawRecord> {
         let topics = &self.plan.topics;
+        // `External` topics are the user's inputs and outputs, so this leaves out changelogs and repartition topics.
         self.log
             .take_unread(&|name| !topics.iter().any(|topic| *topic.name == *name && topic.kind != TopicKind::External))
     }
@@ -336,20 +338,25 @@ impl TestDriver {
         let now = self.options.wall_clock;
         let runner = &mut self.runners[index];
         let is_drained = loop {
-            // A codec's work must finish before the task is called again.
+            // A codec's work, such as a request to a schema registry, must finish before the task is called again.
             if !runner.fetch.as_mut().map_or(Ok(true), |fetch| poll_fetch(fetch, waker))? {
                 break false;
             }
             runner.fetch = None;
+            // The second argument would limit the number of records. The result says why the task has stopped.
             match runner.task.process(now, usize::MAX)? {
+                // No record is buffered, or the buffered ones wait for another input that is empty.
                 Pause::Empty | Pause::OtherInput => break true,
+                // An operator has reached its limit of concurrent asynchronous calls.
                 Pause::Calls => break false,
                 Pause::Codec(fetch) => runner.fetch = Some(fetch),
+                // The task has only interrupted its work, for example after a large output, and can continue at once.
                 Pause::Limit => {}
             }
         };
 
         let must_commit = commits && is_drained && runner.task.needs_commit();
+        // `prepare_commit` flushes the caches into the output, so it comes before the output is copied.
         let offsets = if must_commit { runner.task.prepare_commit(now)? } else { None };
         for (destination, record) in runner.task.output() {
             let record = RawRecord::copy(runner.task.topic_name(destination.topic), record);
@@ -366,6 +373,7 @@ impl TestDriver {
         let Some(offsets) = offsets else { return Ok(is_drained && !must_commit) };
         runner.committed = offsets;
         let partition = runner.partition;
+        // The task writes its changes to its stores, and gets the end offset of each changelog from the closure.
         runner.task.committed(&|changelog| Some(self.log.end(&self.plan.topics[changelog.0].name, partition)))?;
         Ok(true)
     }

@@ -27,18 +27,23 @@ pub(super) fn text(graph: &Graph, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for id in &ids {
             let node = &graph.nodes[id.0];
             write!(f, "    {}", node_name(graph, *id))?;
+            // `<-` lists the nodes whose records this one receives.
             list(f, "<-", node.parents.iter().map(|parent| node_name(graph, *parent)))?;
+            // `reads` pairs each topic with the source that handles its records.
             list(f, "reads", node.reads.iter().map(|(topic, _)| &graph.topics[topic.0].name))?;
             list(f, "writes", node.writes.iter().map(|topic| &graph.topics[topic.0].name))?;
             list(f, "stores", node.stores.iter().map(|store| &graph.stores[store.0].name))?;
             writeln!(f)?;
         }
+        // Each group is a set of topics that reach the same join, and so must have the same partition count.
         for group in copartition_groups(graph, &ids) {
             list(f, "   co-partitioned:", group.iter().map(|topic| &graph.topics[topic.0].name))?;
             writeln!(f)?;
         }
     }
 
+    // An external topic is an input or output topic that the user creates. The others are repartition topics and
+    // changelogs.
     let mut internal = graph.topics.iter().filter(|topic| topic.kind != TopicKind::External).peekable();
     if internal.peek().is_some() {
         writeln!(f, "  Internal topics")?;

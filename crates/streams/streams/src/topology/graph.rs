@@ -85,16 +85,19 @@ impl Hook {
 }
 
 pub(crate) type HookFn = Arc<dyn Fn(&mut Context) -> Flow + Send + Sync>;
+/// Returns the work that a codec needs before its first record, if there is any.
 pub(super) type PrepareFn = Arc<dyn Fn() -> Option<Fetch> + Send + Sync>;
 
 #[derive(Default)]
 pub(super) struct Node {
     pub kind: &'static str,
     pub parents: Vec<NodeId>,
+    /// Whether the topics that reach this node must have the same number of partitions.
     pub is_join: bool,
     pub stores: Vec<StoreId>,
     pub reads: Vec<(TopicId, Arc<dyn Source>)>,
     pub writes: Option<TopicId>,
+    /// For a node that writes a repartition topic, whether it keeps the records with null keys.
     pub keeps_null_keys: Arc<AtomicBool>,
     pub hooks: Vec<(Hook, HookFn)>,
 }
@@ -116,14 +119,20 @@ pub(super) struct Graph {
     pub nodes: Vec<Node>,
     pub topics: Vec<Topic>,
     pub stores: Vec<Arc<StoreInfo>>,
+    /// The number of values that each task keeps in memory for the operators.
     pub slots: usize,
+    /// The numbers that each task saves with its committed offsets, each with its node and its name there.
     pub clocks: Vec<(NodeId, String)>,
     pub codecs: Vec<PrepareFn>,
+    /// The mistakes in the definition of the topology, which its validation reports.
     pub problems: Vec<String>,
+    /// Set when the topology starts. Any later change panics.
     pub is_frozen: bool,
+    /// Whether a record of a joined topic stops the application if its key belongs in another partition.
     pub checks_partitions: bool,
+    /// Whether a record goes to the error handler if its timestamp does not look like milliseconds.
     pub checks_timestamps: bool,
-    /// By the name of the store.
+    /// What each store is built for, such as its operator and codecs, by the name of the store.
     pub definitions: BTreeMap<String, Definition>,
 }
 
@@ -177,7 +186,8 @@ impl Graph {
         }
     }
 
-    /// Groups the nodes that are connected by an edge or a store. Groups are in the order of their first nodes.
+    /// Groups the nodes that are connected by an edge or a shared store. Each group becomes a sub-topology, whose nodes
+    /// run in the same tasks, or maintains a global table. Groups are in the order of their first nodes.
     pub fn components(&self) -> Vec<Vec<NodeId>> {
         // Each node's group, named by the lowest index among its nodes.
         let mut groups: Vec<usize> = (0..self.nodes.len()).collect();

@@ -157,9 +157,10 @@ impl Topology {
         self.edit().keep_null_keys(node);
     }
 
-    /// Adds a store with its changelog, and connects it to `node`.
-    /// `node` is `None` for a processor's store, which is connected later. `codecs` is `None` for a store that cannot
-    /// be queried.
+    /// Adds a store with its changelog, and connects it to `node`. That is `None` for a processor's store, which is
+    /// connected later. `layout` is the kind of store, such as key-value or windowed. `retention` is how many
+    /// milliseconds its entries stay visible, if their keys have a time. `codecs` is `None` for a store that cannot be
+    /// queried.
     pub(crate) fn add_store(
         &self,
         node: Option<NodeId>,
@@ -169,6 +170,8 @@ impl Topology {
         codecs: Option<ErasedCodecs>,
     ) -> Arc<StoreInfo> {
         let changelog = self.changelog_name(&options.name);
+        // Commits save the layout and the options' other aspects, so that a later start notices if the store has
+        // changed.
         self.define(&options.name, Definition::LAYOUT, &layout.to_string());
         for (aspect, value) in options.aspects.iter() {
             self.define(&options.name, aspect, value);

@@ -23,9 +23,13 @@ pub(crate) struct Plan {
     pub subtopologies: Vec<Arc<Subtopology>>,
     /// One for each global table, with one source and one store. Every instance runs all of their partitions.
     pub globals: Vec<Arc<Subtopology>>,
+    /// The number of slots, which are values of which each task has its own copy.
     pub slots: usize,
+    /// The number of clocks in all sub-topologies.
     pub clocks: usize,
+    /// Whether a record of a joined topic must be in the partition that the default partitioner gives its key.
     pub checks_partitions: bool,
+    /// Whether a timestamp that does not seem to be in milliseconds is an error instead of a warning.
     pub checks_timestamps: bool,
     codecs: Vec<PrepareFn>,
 }
@@ -40,7 +44,7 @@ pub(crate) struct Subtopology {
     pub copartition_groups: Vec<BTreeSet<TopicId>>,
     /// The stores that each task has its own copy of.
     pub stores: BTreeSet<StoreId>,
-    /// Those of the stores whose content outlives a restart.
+    /// The definitions of the stores whose content outlives a restart.
     pub definitions: Vec<Definition>,
     pub clocks: Vec<(Clock, String)>,
     /// The functions for each [`Hook`], upstream operators first.
@@ -120,10 +124,12 @@ pub(super) fn copartition_groups(graph: &Graph, nodes: &[NodeId]) -> Vec<BTreeSe
     groups
 }
 
-/// Returns all mistakes at once: those that the operators have recorded, invalid names, topics that are read twice, and
-/// stores with the same name or without a node.
+/// Returns all mistakes at once: those that the operators have recorded while the topology was built, invalid names, no
+/// input topic or one that is read twice, and stores that have the same name or that no operator uses.
 pub(super) fn validate(graph: &Graph) -> Result<(), TopologyError> {
     let mut problems = graph.problems.clone();
+    // The application id and the stores' names become parts of the names of internal topics, so they follow the same
+    // rule.
     let topics = graph.topics.iter().map(|topic| ("topic", &*topic.name));
     let stores = graph.stores.iter().map(|store| ("store", store.name.as_str()));
     for (kind, name) in [("application id", graph.application_id.as_str())].into_iter().chain(stores).chain(topics) {

@@ -29,7 +29,8 @@ pub(super) fn array(text: &Text, element: &Codec, schema: &Schema) -> Option<Val
     Some(Value::Array(values))
 }
 
-/// Visits the text of each element, or `None` for a null. It fails for an array of several dimensions.
+/// Splits a PostgreSQL array literal such as `{1,"a b",NULL}`, and visits the text of each element, or `None` for a
+/// null. Returns `None` if the text is malformed, if the array has several dimensions, or if `visit` returns `None`.
 pub(super) fn elements<'a>(
     text: &'a str,
     delimiter: char,
@@ -93,6 +94,7 @@ pub(super) fn hstore_value(mut entries: Entries, schema: &Schema) -> Value {
 pub(super) fn sparse_vector_schema() -> Schema {
     let vector = Schema::of(Type::Map(Schema::of(Type::Int16), Schema::of(Type::Float64)));
     let fields = vec![Field::new("dimensions", Schema::of(Type::Int16)), Field::new("vector", vector)];
+    // `semantic` prefixes the name with `io.debezium.`.
     let schema = semantic(Type::Struct(fields), "data.SparseDoubleVector");
     schema.with(|parts| parts.doc = Some("Sparse double vector".into()))
 }

@@ -9,7 +9,11 @@ const WITH_DEFAULTS: &str = "bit varbit bool bpchar varchar text numeric float4 
     uuid date time timestamp timestamptz interval";
 
 impl Codec {
-    /// The schema's default for the text of `pg_get_expr`. A function call counts as the type's zero.
+    /// The default for a column's Connect schema. `expression` is the column's DEFAULT clause, as PostgreSQL's
+    /// `pg_get_expr` prints it, and this codec converts PostgreSQL's text of the column's type to a Connect value.
+    ///
+    /// A schema's default is a constant, so a function call such as `now()` counts as the type's zero. Returns `None`
+    /// if the schema gets no default.
     pub(in crate::postgres) fn default_value(&self, sql: &SqlType, expression: &str, schema: &Schema) -> Option<Value> {
         let name = match sql {
             SqlType::Named(name) if WITH_DEFAULTS.split(' ').any(|known| known == name) => name,
@@ -18,13 +22,17 @@ impl Codec {
             _ => return None,
         };
         let text = match name {
+            // PostgreSQL prints a null default with a cast, as in `NULL::text`.
             _ if expression.starts_with("NULL::") => return None,
+            // A constant is either quoted with a cast, as in `'a'::text`, or bare, as in `42` or `true`.
             _ if !is_call(expression) => first_literal(expression).unwrap_or_else(|| expression.to_owned()),
+            // `zero_text` depends only on the codec, and would give no valid JSON document or UUID.
             "json" | "jsonb" => "{}".to_owned(),
             "uuid" => "00000000-0000-0000-0000-000000000000".to_owned(),
             _ => self.zero_text().to_owned(),
         };
-        // A value that becomes a struct, such as a decimal of variable scale, gives no default.
+        // `decode` returns `None` if the schema cannot hold the value. A value that becomes a struct, such as a decimal
+        // of variable scale, gives no default either.
         self.decode(&text.into(), schema).filter(|value| !matches!(value, Value::Struct(_)))
     }
 

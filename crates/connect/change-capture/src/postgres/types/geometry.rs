@@ -64,18 +64,22 @@ impl Shape {
         Some(Struct::new(schema.clone(), values).into())
     }
 
-    /// The fields of one of PostgreSQL's own types, whose text has only numbers between punctuation.
+    /// The values of the fields of `schema`, which comes from `map`, for one of PostgreSQL's own types. Their text has
+    /// only numbers between punctuation, as in `<(1,2),3>`. Returns `None` if the text does not fit the shape.
     fn builtin(self, text: &str, schema: &Schema) -> Option<Vec<Value>> {
         let items = text.split(|letter| "()[]{}<>,".contains(letter)).filter(|item| !item.is_empty());
         let numbers: Vec<f64> = items.map(|item| item.parse().ok()).collect::<Option<_>>()?;
-        // The fields are the WKB, a null SRID, and the extensions that name the original type.
+        // The types with `geometry_schema` have three fields: the WKB, the spatial reference id (SRID), which only
+        // PostGIS has, and a map of extensions. That map keeps what WKB cannot express, such as the original type.
         let geometry = |kind, numbers: &[f64], extensions: &[(&str, &str)]| {
             let extensions = extensions.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
             vec![wkb(kind, numbers), Value::Null, Value::Map(extensions)]
         };
         Some(match (self, &numbers[..]) {
             (Shape::Point, &[x, y]) => point(x, y),
+            // These are the coefficients of the equation `ax + by + c = 0`.
             (Shape::Line, &[a, b, c]) => vec![a.into(), b.into(), c.into()],
+            // The first field is the center, a nested point struct.
             (Shape::Circle, &[x, y, radius]) => {
                 vec![Struct::new(schema.fields().first()?.schema.clone(), point(x, y)).into(), radius.into()]
             }

@@ -24,22 +24,27 @@ enum Form {
     Text(i32),
 }
 
-/// The codec and schema of `numeric` or `money`, or `None` for any other type. `modifier` is 4 plus the precision in
-/// the upper 16 bits and the scale in the lower ones. It is below 4 if the column declares neither.
+/// The codec and schema of `numeric` or `money`, or `None` for any other type. The codec converts the server's text
+/// into a Connect value. `modifier` is PostgreSQL's `atttypmod`: 4 plus the precision in the upper 16 bits and the
+/// scale in the lower ones. It is below 4 if the column declares neither.
 pub(super) fn map(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Schema)> {
     let money_digits = match name {
         "numeric" => None,
         "money" => Some(modes.server_money_digits),
         _ => return None,
     };
-    // The scale is a signed number of 11 bits.
+    // The scale is a signed number of 11 bits. The XOR and the subtraction extend its sign.
     let precision = (modifier - 4) >> 16;
     let scale = ((modifier - 4) & 0x7ff ^ 1024) - 1024;
     let fixed = |scale| Schema::of_logical(Logical::Decimal(scale));
+    // `modes.decimal` is `decimal.handling.mode`. The last three arms are for its value `precise`.
     let (form, schema) = match modes.decimal.as_str() {
         "double" => (Form::Double, Schema::of(Type::Float64)),
         "string" => (Form::Text(if modifier < 4 { 0 } else { scale }), Schema::of(Type::String)),
+        // `modes.money_digits` is `money.fraction.digits`, the scale in the records. It can differ from the server's.
         _ if name == "money" => (Form::Fixed(modes.money_digits), fixed(modes.money_digits)),
+        // Connect's Decimal has one scale for all values, which this column lacks. So each value carries its own, in
+        // Debezium's struct. `semantic` prefixes the name with `io.debezium.`.
         _ if modifier < 4 => {
             let fields =
                 vec![Field::new("scale", Schema::of(Type::Int32)), Field::new("value", Schema::of(Type::Bytes))];

@@ -31,6 +31,8 @@ pub(in crate::postgres) enum Temporal {
 /// point, or -1 for the default of 6.
 pub(super) fn map(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Schema)> {
     let precision = usize::try_from(modifier).unwrap_or(6).min(6);
+    // `time.precision.mode` chooses the unit: a number of some precision, Connect's logical types (`Connect`), or ISO
+    // 8601 text (`Iso`).
     let unit = Unit::of(&modes.time, name == "time", precision);
     let temporal = match name {
         "date" => Temporal::Date(unit),
@@ -59,7 +61,7 @@ impl Temporal {
         semantic(kind, name)
     }
 
-    /// PostgreSQL's text for the start of 1970, or for no time.
+    /// PostgreSQL's text for the type's zero: the start of 1970, midnight, or an empty interval.
     pub(super) fn zero(self) -> &'static str {
         match self {
             Temporal::Date(_) => "1970-01-01",
@@ -69,7 +71,9 @@ impl Temporal {
         }
     }
 
-    /// Converts PostgreSQL's text. Returns `None` if the schema cannot hold the value.
+    /// Converts PostgreSQL's text to a value of this type's schema. A `Unit` selects the form: a number, one of
+    /// Connect's logical types, or ISO 8601 text. Returns `None` if the text is malformed, or the schema cannot hold
+    /// the value.
     pub(super) fn decode(self, text: &str) -> Option<Value> {
         if text.ends_with("infinity") {
             return self.infinity(text);
@@ -77,17 +81,20 @@ impl Temporal {
         Some(match self {
             Temporal::Date(unit) => unit.date(&date(text)?.0)?,
             Temporal::Time(unit) => unit.time(time(text)?.0)?,
-            // With 0 digits, a text has only as many digits after the point as it needs.
+            // The last argument applies only to ISO text: the digits after the point, or 0 for as many as needed.
             Temporal::Timestamp(unit) => timestamp(text, unit, 0)?,
-            // The session's time zone is UTC.
+            // The session's time zone is UTC, so the text needs no conversion.
             Temporal::ZonedTimestamp(digits) => timestamp(text, Unit::Iso, digits)?,
             Temporal::ZonedTime => match time(text)? {
                 // The time is converted to UTC, and wraps around midnight. Only `24:00:00+00` stays as it is.
+                // `iso_time` appends `HH:MM:SS`, the necessary fraction and `Z` to the given string.
                 (DAY_US, 0) => iso_time(String::new(), DAY_US, 0),
                 (us, offset) => iso_time(String::new(), (us - offset).rem_euclid(DAY_US), 0),
             },
             Temporal::IntervalMicros => {
                 let [years, months, days, hours, minutes, seconds] = interval(text)?;
+                // A month counts as `MONTH_US` and a day as 24 hours. The sum is in `i128`, so that an interval beyond
+                // the range of `i64` gives `None` instead of an overflow.
                 let whole =
                     [(years * 12.0 + months, MONTH_US), (days, DAY_US), (hours * 60.0 + minutes, 60 * SECOND_US)];
                 let us: i128 = whole.into_iter().map(|(count, unit)| count as i128 * i128::from(unit)).sum();
@@ -138,7 +145,7 @@ impl Temporal {
     }
 }
 
-/// Also returns the text between the date and the era.
+/// Parses the date at the start of `text`. Also returns what follows it, without a final ` BC`.
 fn date(text: &str) -> Option<(Date, &str)> {
     let before_christ = text.strip_suffix(" BC");
     let (year, rest) = number(before_christ.unwrap_or(text))?;

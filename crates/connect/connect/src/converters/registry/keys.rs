@@ -21,6 +21,7 @@ pub(super) const OF_CLIENT: &[&str] = &[
 ];
 
 /// The keys that all formats share, followed by those of `format`.
+/// The default -1 means no expiry for `latest.cache.ttl.sec`, and no fixed schema for `use.schema.id`.
 pub(super) fn keys(format: SchemaType) -> Vec<Key> {
     let flag = |name, default, doc| Key::new(name, KeyType::Boolean, doc).default(default);
     let mut keys = vec![
@@ -83,7 +84,8 @@ pub(super) fn options(config: &Config) -> Options {
     options
 }
 
-/// Reads the key stores that the keys name. The worker has checked a connector's paths, without surrounding spaces.
+/// Creates the registry's client, which reads the key stores that the keys name. Their paths are trimmed, because the
+/// worker has checked a connector's paths in that form.
 pub(super) fn client(config: &Config) -> Result<Client, ConfigError> {
     let properties = config.properties().iter();
     let properties =

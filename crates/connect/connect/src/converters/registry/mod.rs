@@ -29,6 +29,7 @@ pub(crate) fn register(plugins: &mut Plugins, is_trial: bool) {
         ("json.JsonSchemaConverter", "json-schema", SchemaType::Json),
     ] {
         let description = Description::new(&format!("io.confluent.connect.{class}"), &[alias], keys::keys(format));
+        // `also_reads` names the keys of the registry's client, so that they cause no warning about unknown keys.
         plugins.add_converter(description.also_reads(keys::OF_CLIENT), move |config, role| {
             new(format, config, role, is_trial)
         });
@@ -101,6 +102,8 @@ enum Missing {
 
 #[async_trait]
 impl Converter for RegistryConverter {
+    /// Writes the schema's id and the encoded value to `out`, without I/O. Returns `Step::Fetch` if the registered
+    /// schema is not cached yet.
     fn encode<'a>(
         &mut self,
         topic: &str,
@@ -108,6 +111,7 @@ impl Converter for RegistryConverter {
         out: &mut Vec<u8>,
         headers: &mut Vec<RawHeader>,
     ) -> Result<Step<Encoded<'a>>> {
+        // A struct carries a schema itself, which applies if the data has none.
         let schema = match &data.value {
             Value::Null => return Ok(Step::Done(Encoded::Null)),
             Value::Struct(row) => Some(data.schema.as_ref().unwrap_or(&row.schema)),
@@ -116,18 +120,22 @@ impl Converter for RegistryConverter {
 
         let format = self.format;
         let options = self.options;
+        // The derived schema is the Connect schema translated to Avro, Protobuf or JSON Schema.
         let derived = self.written.get(schema.unwrap_or(&self.no_schema), |_| derive(format, schema, options))?;
         if self.is_offline {
+            // Without the registry there is no id, so 0 takes its place.
             SchemaId::Id(0).write(out);
             if format == SchemaType::Protobuf {
                 // Protobuf's framing also names the message within the schema. One zero byte stands for the first
                 // message.
                 out.push(0);
             }
+            // `None` selects the schema's first Protobuf message. The other formats ignore it.
             let codec = Codec::new(derived.schema.schema(), None).map_err(Error::data)?;
             return values::write(&codec, schema, &data.value, options, out).map(|()| Step::Done(Encoded::Written));
         }
 
+        // The writer has the id and the codec of the registered schema with which this topic's records are encoded.
         let Some(writer) = self.encoder.cached(topic, Some(&derived.schema)) else {
             self.missing = Some(Missing::Writer {
                 topic: topic.to_owned(),

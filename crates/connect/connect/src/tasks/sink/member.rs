@@ -51,7 +51,11 @@ pub(super) struct Member {
 }
 
 impl Member {
-    /// Awaits a method of the task, and meanwhile makes the commits that the task requests.
+    /// Awaits `call`, a method of the task. The method may request a commit and wait for the outcome, so the commits
+    /// are made meanwhile.
+    ///
+    /// While the method takes longer than `PLUGIN_STALL_TIMEOUT`, the task is reported as stalled, but the method is
+    /// not cancelled. The "other system" in that report is the one to which the sink writes.
     pub(super) async fn serve<T>(&mut self, mut call: impl Future<Output = T> + Unpin) -> T {
         let control = self.control.clone();
         let serving = async {
@@ -77,8 +81,10 @@ impl Member {
     }
 
     async fn commit_requested(&mut self, offsets: SinkOffsets) -> Result<()> {
-        // A restart would not find the differences between the copy and its source that precede the committed offsets.
+        // The task may have reported that its copy differs from the source. That is stored first, because a restart
+        // from the committed offsets would not find those differences again.
         self.control.monitor.store_differences().await?;
+        // A `retriable` call is repeated. After a `failed` error, the worker restarts the task.
         self.commit(offsets).await.map_err(|error| match error {
             CommitError::Fenced(_) | CommitError::Refused(_) => Error::failed(error),
             _ => Error::retriable(error),

@@ -39,7 +39,7 @@ enum Operand {
 
 type Operator = fn(&Value, &Value) -> bool;
 
-/// An operator precedes those that it starts with.
+/// An operator comes before its own prefix, as `<=` before `<`.
 const OPERATORS: &[(&str, Operator)] = &[
     ("==", equals),
     ("!=", |left, right| !equals(left, right)),
@@ -60,7 +60,8 @@ const OPERATORS: &[(&str, Operator)] = &[
 ];
 
 impl Path {
-    /// The selected values. It is `None` if there are none because a field is missing.
+    /// The selected values. It is `None` if there are none because a field is missing. The filter transform treats that
+    /// differently from an empty list, which means that nothing has matched.
     pub(super) fn select<'a>(&self, root: &'a Value) -> Result<Option<Vec<&'a Value>>> {
         // This is usually JSON that the converter has not parsed. Every field would count as missing.
         if matches!(root, Value::String(_) | Value::Bytes(_)) && !self.steps.is_empty() {
@@ -92,6 +93,8 @@ impl Path {
                             }
                         }
                     }
+                    // A name or an index selects one child. A wildcard on a scalar and a filter on null count as
+                    // missing.
                     _ => match step.child(value) {
                         Some(child) => found.push(child),
                         None => is_missing = true,

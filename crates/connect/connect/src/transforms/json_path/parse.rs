@@ -45,7 +45,7 @@ impl<'a> Parser<'a> {
         (!word.is_empty()).then_some(word)
     }
 
-    /// The text before the next `end` that has no backslash.
+    /// Consumes the text up to the next `end` that no backslash escapes, and returns it without that `end`.
     fn until(&mut self, end: char) -> Option<&'a str> {
         let mut is_escaped = false;
         let (text, rest) = self.rest.split_once(|letter: char| {
@@ -133,9 +133,12 @@ impl<'a> Parser<'a> {
         if self.eat("=~") {
             self.expect("/")?;
             let body = self.until('/')?;
+            // The flags are optional, and become an inline group such as `(?i)`. An invalid expression counts as a
+            // syntax error.
             let flags = self.word("").map(|flags| format!("(?{flags})"));
             return Some(Condition::Matches(single(left)?, Pattern::new(&(flags.unwrap_or_default() + body)).ok()?));
         }
+        // `find` consumes the first operator that matches. `OPERATORS` lists `<=` before `<`, and `>=` before `>`.
         match (OPERATORS.iter().find(|(name, _)| self.eat(name)), left) {
             (Some((_, operator)), left) => Some(Condition::Compare(single(left)?, *operator, single(self.operand()?)?)),
             (None, Operand::Path(path)) => Some(Condition::Exists(path)),

@@ -84,10 +84,13 @@ impl<'a> Parser<'a> {
         Ok(items)
     }
 
-    /// Any value but an object or an array, including the shell's constructors.
+    /// Any value but an object or an array, including the shell's constructors. `depth` is the nesting so far, to which
+    /// `new` and a constructor's arguments add.
     fn scalar(&mut self, depth: usize) -> Result<Bson> {
+        // This is `None` for an unknown word, and for a constructor or a regular expression that is invalid.
         let found = match self.peek() {
             Some('"' | '\'') => Some(self.string()?.into()),
+            // The word after the closing slash has the options, such as `i`.
             Some('/') => wrappers::regex(self.delimited('/')?, self.word()),
             // `-Infinity` is read as a word.
             Some('0'..='9' | '-') if !self.rest.starts_with("-I") => {
@@ -125,7 +128,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// The text between the next character and the following `delimiter` without a backslash.
+    /// Skips the opening delimiter, and returns the text up to the next unescaped one. Escapes stay as they are.
     fn delimited(&mut self, delimiter: char) -> Result<&'a str> {
         let text = &self.rest[1..];
         let mut is_escaped = false;

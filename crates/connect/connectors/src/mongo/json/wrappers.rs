@@ -5,8 +5,10 @@ use connect_api::{Error, Loss, Result, json};
 use connector_support::hex::unhex;
 use mongodb::bson::{Binary, Bson, DateTime, Document, JavaScriptCodeWithScope, RawDocument, Regex, Timestamp};
 
-/// The value that an object stands for. Other objects, such as the operators of queries, stay documents.
+/// The BSON value that an object stands for in MongoDB's Extended JSON. It fails if the object has one of the forms
+/// below, but a malformed value. Other objects, such as the operators of queries, stay documents.
 pub(super) fn unwrap(document: Document) -> Result<Bson> {
+    // None of these forms has more than two members.
     if document.len() > 2 || !document.keys().all(|name| name.starts_with('$')) {
         return Ok(document.into());
     }
@@ -18,6 +20,7 @@ pub(super) fn unwrap(document: Document) -> Result<Bson> {
             construct(name, std::slice::from_ref(value))
         }
         [("$numberDouble", value)] => value.as_str().and_then(json::float).map(Bson::Double),
+        // `$binary` with `$type`, and `$regex` with `$options`, are the legacy forms of the arm after each.
         [("$binary", data), ("$type", subtype)] => binary(data, subtype),
         [("$binary", it)] => pair(it, "base64", "subType").and_then(|(data, subtype)| binary(data, subtype)),
         [("$options", Bson::String(options)), ("$regex", Bson::String(pattern))] => regex(pattern, options),
@@ -107,10 +110,10 @@ fn timestamp(time: &Bson, increment: &Bson) -> Option<Bson> {
     Some(Timestamp { time: integer(time)?.try_into().ok()?, increment: integer(increment)?.try_into().ok()? }.into())
 }
 
-/// The driver builds this type only from its encoding.
+/// A DBPointer. The driver builds this type only from its encoding.
 fn pointer(name: &str, id: &Bson) -> Option<Bson> {
-    // The bytes are a document with one unnamed field of type 0x0C. Besides the name, the whole has 24 bytes, and the
-    // string its terminator.
+    // The bytes are a document with one unnamed field of type 0x0C. The document is 24 bytes longer than `name`, and
+    // the string's length counts its terminator.
     let [total, length] = [24, 1].map(|extra| ((name.len() + extra) as i32).to_le_bytes());
     let bytes = [&total[..], b"\x0C\0", &length, name.as_bytes(), b"\0", &id.as_object_id()?.bytes(), b"\0"].concat();
     RawDocument::from_bytes(&bytes).ok()?.get("").ok()??.try_into().ok()

@@ -20,6 +20,7 @@ const DECIMAL_NAN: u128 = 0x7C << 120;
 const WRAPPERS: &str = "binary code date dbPointer maxKey minKey numberDecimal numberDouble numberInt numberLong oid \
     regex regularExpression symbol timestamp undefined uuid";
 
+/// The variants of MongoDB Extended JSON. The names in backticks are the connector's JSON formatters that select them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Style {
     /// `DefaultJson`: the legacy strict mode.
@@ -36,11 +37,11 @@ pub(crate) fn to_text<'a>(value: impl Into<RawBsonRef<'a>>, style: Style) -> Res
     Writer::new(style).text(value.into()).map(str::to_owned)
 }
 
-/// It reuses its buffer.
+/// A JSON writer that reuses its buffer for each value.
 pub(crate) struct Writer {
     style: Style,
     out: Vec<u8>,
-    /// The ways in which the text has differed from its BSON. The caller reports and clears them.
+    /// The information that the JSON has lost so far, such as a NaN's sign. The caller reports and clears them.
     pub changes: Changes,
 }
 
@@ -96,6 +97,7 @@ impl Writer {
     fn scalar(&mut self, value: RawBsonRef<'_>) -> &mut Writer {
         use RawBsonRef as B;
         use Style::{Canonical, Legacy, Relaxed, Simplified};
+        // The text `NaN` loses a NaN's sign and payload. This records the loss, so that the caller can warn of it.
         self.changes.note_if(is_other_nan(value), changes::NAN);
         match (value, self.style) {
             (B::String(text), _) | (B::Symbol(text), Simplified) => self.string(text),
@@ -104,7 +106,9 @@ impl Writer {
             (B::Int32(number), _) => self.number(number),
             (B::Int64(number), Legacy | Canonical) => self.long(number),
             (B::Int64(number), _) => self.number(number),
-            // JSON has no numbers for NaN and the infinities. `java_float` spells them as Java does.
+            // JSON has no numbers for NaN and the infinities. `java_float` spells a double as Java does, and these as
+            // `NaN`, `Infinity` and `-Infinity`. The legacy style writes them without quotes, although that is not
+            // valid JSON.
             (B::Double(number), Legacy | Relaxed | Simplified) if number.is_finite() => self.number(number),
             (B::Double(number), Legacy) => self.raw(&java_float(number)),
             (B::Double(number), _) => self.tagged("$numberDouble", &java_float(number)),
@@ -129,6 +133,7 @@ impl Writer {
             (B::Undefined, _) => self.raw(r#"{"$undefined": true}"#),
             (B::MinKey, _) => self.raw(r#"{"$minKey": 1}"#),
             (B::MaxKey, _) => self.raw(r#"{"$maxKey": 1}"#),
+            // Only `Null` is left, because `value` writes documents, arrays, code with a scope and DBPointers itself.
             _ => self.raw("null"),
         }
     }
@@ -197,8 +202,9 @@ impl Writer {
         self
     }
 
-    /// The driver exposes the parts of this type only through its encoding.
+    /// Writes a DBPointer. The driver exposes the parts of this type only through its encoding.
     fn pointer(&mut self, pointer: RawBsonRef<'_>) -> &mut Writer {
+        // In the other styles, the pointer becomes an ordinary document.
         self.changes.note_if(self.style != Style::Canonical, changes::POINTER);
         let array = RawArrayBuf::from_iter([pointer]);
         // 11 bytes of headers precede the name. The last 14 are its terminator, the 12 of the id, and the array's

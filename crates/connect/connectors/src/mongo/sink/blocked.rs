@@ -24,7 +24,7 @@ use crate::mongo::{ID, Namespace};
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a write waits before its document is temporarily deleted, and how long the document stays absent.
 const YIELD_TIME: Duration = Duration::from_millis(1500);
-/// Beyond these, the writes that still fail are rejected at once.
+/// If the waiting writes exceed this number or `MAX_BYTES`, those that still fail are rejected at once.
 const MAX_WRITES: usize = 10_000;
 const MAX_BYTES: usize = 32 << 20;
 
@@ -46,7 +46,7 @@ struct Queue {
     error: Error,
     /// Whether `make_way` has had its one attempt for this replacement.
     has_yielded: bool,
-    /// It restores the version that was deleted.
+    /// The write that restores the version which `make_way` has deleted.
     undo: Option<Write>,
 }
 
@@ -169,12 +169,13 @@ impl Blocked {
     pub(super) fn start(&self) -> SinkOffsets {
         let mut start = SinkOffsets::new();
         for queue in self.queues.values() {
+            // `lower` keeps the smaller offset of each partition.
             super::lease::lower(&mut start, &queue.start);
         }
         start
     }
 
-    /// The task loses these partitions.
+    /// Drops the waiting writes of these partitions, which the task has lost.
     pub(super) fn close(&mut self, partitions: &[TopicPartition]) {
         for queue in self.queues.values_mut() {
             queue.writes.retain(|(record, _)| !partitions.contains(&record.origin.partition));
@@ -194,7 +195,8 @@ impl Blocked {
         sizes.clone().count() > MAX_WRITES || sizes.sum::<usize>() > MAX_BYTES
     }
 
-    /// Retries the writes if that is due, and rejects those that have waited for too long.
+    /// Retries the writes if that is due. It rejects those that have waited for `duplicate.key.timeout.ms`
+    /// (`DUPLICATE_TIMEOUT`), or all that still fail if the queues exceed their limits.
     pub(super) async fn retry(&mut self, round: &mut Round<'_>) -> Result<()> {
         // A retry is due early if the queues exceed their limits.
         if self.wake_after().is_none_or(|wait| !wait.is_zero() && !self.is_full()) {
@@ -203,10 +205,11 @@ impl Blocked {
 
         let began = Instant::now();
         self.retry_each(round).await?;
-        // The retries take at most half of the task's time.
+        // The pause is at least as long as this round of retries, so that they take at most half of the task's time.
         let interval = RETRY_INTERVAL.max(began.elapsed());
 
-        // A write that has waited for long enough may be part of an exchange, so its document gives up its values.
+        // A write that has waited for long enough may be part of an exchange of unique values between documents, so its
+        // document is deleted to free its values. Full queues are about to be rejected, so they try that at once.
         let is_full = self.is_full();
         for ((namespace, _), queue) in &mut self.queues {
             if !queue.has_yielded && (is_full || queue.since.elapsed() >= YIELD_TIME) {
@@ -215,7 +218,8 @@ impl Blocked {
             }
         }
 
-        // While documents are absent, the retries continue for a limited time.
+        // A deleted document has an `undo`. While there is one, the retries continue for `YIELD_TIME`, in which another
+        // task can take the freed values too.
         let end = Instant::now() + YIELD_TIME;
         while self.queues.values().any(|queue| queue.undo.is_some() && !queue.writes.is_empty()) && Instant::now() < end
         {
@@ -227,7 +231,8 @@ impl Blocked {
         let is_full = self.is_full();
         for ((namespace, _), queue) in &mut self.queues {
             if let Some(undo) = &queue.undo {
-                // This is rejected if a waiting document has taken the former value. Then the exchange is under way.
+                // The server rejects this if another document has taken the former value. That is ignored, because the
+                // exchange is then under way, and the waiting replacement creates the document again.
                 round.commands.send_one(&queue.route, namespace, undo, round.records).await?;
                 queue.undo = None;
             }

@@ -45,7 +45,8 @@ pub(super) struct Commands {
     write_concern: Document,
     /// It marks the commands of all tasks of the connector.
     comment: String,
-    /// Until then, a command may start that the session does not order before the next one.
+    /// The next command waits until this time. Before it, an earlier command that the session does not order, such as
+    /// a former owner's, may still start.
     wait_until: Option<Instant>,
     /// `None` if the server has no retryable writes.
     session: Option<ClientSession>,
@@ -105,6 +106,7 @@ impl Commands {
     }
 
     /// Makes the next command wait for those that a former owner of the partitions may have started.
+    /// `lease::TERM` is the usual length of a lease.
     pub(super) fn wait_for_former_owner(&mut self) {
         self.wait_until = Some(Instant::now() + lease::TERM);
     }
@@ -117,8 +119,9 @@ impl Commands {
         }
     }
 
-    /// Sends writes of one kind to one collection. `route` has the settings of their topic. `records` is the task's
-    /// current batch, whose first offsets the lease commits to renew itself.
+    /// Sends writes of one kind to one collection. `writes` must not be empty, and `route` has the settings of their
+    /// topic. `records` is the task's current batch, whose first offsets the lease commits to renew itself. An
+    /// `Outcome` advances `txnNumber`. After an `Err` it stays, so the next call is a retry of this command.
     pub(super) async fn send(
         &mut self,
         route: &Route,
@@ -126,8 +129,8 @@ impl Commands {
         writes: &[&Write],
         records: &[SinkRecord],
     ) -> Result<Outcome> {
-        // After the former lease has ended, no such command can start. Those with this connector's comment may still
-        // run.
+        // After `end`, no command of a former owner can start, but one may still run. `running::wait` polls the server
+        // until the current commands with this connector's comment have ended.
         if let Some(end) = self.wait_until {
             tokio::time::sleep_until(end).await;
             super::running::wait(&self.client, &route.config, &self.comment).await?;
@@ -135,11 +138,15 @@ impl Commands {
         }
 
         let (database, collection) = namespace;
+        // These are the command's name and the name of its list of statements, such as `update` and `updates`.
         let (name, list) = writes[0].command;
         let mut command = doc! {name: collection, "ordered": true, "writeConcern": self.write_concern.clone()};
         command.insert("comment", &self.comment);
 
-        // The deadline is an expression that makes the server reject the command after the end of the lease.
+        // `begin` renews the lease if needed. The deadline is an expression that makes the server reject the command
+        // after the end of the lease. It is `None` for an insert, and for a server that checks none. It goes into
+        // `let`, because an upsert's query allows no `$expr`. Through `mongos`, the `let` of a delete lacks the current
+        // time, so there it goes into each query.
         let deadline = self.lease.begin(&self.client, namespace, writes[0].command, records).await?;
         let mut statements = RawArrayBuf::new();
         for write in writes {
@@ -163,7 +170,8 @@ impl Commands {
         command.append(CString::try_from(list).map_err(Error::failed)?, &statements);
 
         let response = self.client.command(database, command, self.session.as_mut()).await;
-        // Only an error of the server has a code.
+        // Only an error of the server has a code. A response within the lease's term proves that the command was not
+        // late, which `responded` notes.
         if !response.as_ref().is_err_and(|error| client::code(error) == 0) {
             self.lease.responded();
         }
@@ -180,9 +188,12 @@ impl Commands {
             response => response.map_err(|error| self.lease.retry_if_expired(failure(error)))?,
         };
 
+        // The writes may be applied but not replicated as required, so they do not count as written.
         if let Ok(error) = response.get_document("writeConcernError") {
             return Err(describe(error).1);
         }
+        // The command stops at its first failed write. If the record is not at fault, the whole command counts as
+        // failed.
         let error = response.get_array("writeErrors").and_then(|errors| errors.get_document(0)).ok();
         if let Some((_, error)) = error.map(describe).filter(|(code, _)| !is_about_record(*code)) {
             return Err(self.lease.retry_if_expired(error));
@@ -213,6 +224,7 @@ impl Commands {
             Outcome::Executed { rejection, .. } => rejection,
             Outcome::Rejected(rejection) => Some(rejection),
         };
+        // If the command may have been late, this commits offsets to prove that the task still owns its partitions.
         self.lease.finish(records).await?;
         Ok(rejection)
     }

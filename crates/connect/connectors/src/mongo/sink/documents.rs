@@ -108,6 +108,8 @@ fn convert(value: &Value) -> Result<Bson> {
         // The subtype 0 is generic binary data.
         Value::Bytes(bytes) => Binary { subtype: 0.into(), bytes: bytes.to_vec() }.into(),
         Value::Decimal(decimal) => {
+            // A `Decimal128` has 34 significant digits. `to_java_string` gives the text of Java's `BigDecimal`, which
+            // may have an exponent.
             let too_long = |_| Error::data("a decimal does not fit into 34 digits; cast it to a string");
             Bson::Decimal128(decimal.to_java_string().parse().map_err(too_long)?)
         }
@@ -131,8 +133,8 @@ fn convert(value: &Value) -> Result<Bson> {
     })
 }
 
-/// The position in Java's `HashMap`, in whose order the original writes a map. An `_id` with another order of fields
-/// would not match the documents that it has written.
+/// The position in Java's `HashMap`, in whose order MongoDB's Java connector writes a map. An `_id` with another order
+/// of fields would not match the documents that the Java connector has written.
 fn java_bucket(name: &str, entries: usize) -> usize {
     let hash = types::java_hash(name).cast_unsigned();
     // The table has at least 16 buckets, and doubles when it is more than three quarters full.

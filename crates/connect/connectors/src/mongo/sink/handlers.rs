@@ -27,6 +27,7 @@ const AMBIGUOUS: &str = "a dot in an update is read as a nested field. If names 
 
 /// The writes of an event. Tombstones and DDL have none.
 pub(super) fn writes(config: &Config, documents: &mut Documents<'_>) -> Result<Vec<Write>> {
+    // `get` returns the record's value as a document, or `None` if it is null.
     let Some(event) = documents.get(Side::Value)?.map(std::mem::take) else { return Ok(Vec::new()) };
     // `debezium.rdbms.*` handles rows of tables, `debezium.mongodb.*` documents, and the remaining class change
     // streams.
@@ -92,9 +93,12 @@ fn change_stream(config: &Config, mut event: Document) -> Result<Vec<Write>> {
     }
 }
 
-/// The writes for an update event that has only the changed paths.
+/// The writes for an update event that has only the changed paths. `key` selects the document, and `description` is the
+/// event's `updateDescription`.
 fn deltas(config: &Config, key: Document, mut description: Document) -> Result<Vec<Write>> {
-    // With expanded events, the server lists the parts of each ambiguous path. No update can address a name with a dot.
+    // In a path, a dot may separate nested fields or be part of a name. With `change.stream.show.expanded.events`, the
+    // server splits each ambiguous path into its parts in `disambiguatedPaths`. No update can address a name with a
+    // dot.
     let is_disambiguated = has(&description, "disambiguatedPaths");
     let paths = take(&mut description, "disambiguatedPaths").unwrap_or_default();
     if paths.values().filter_map(Bson::as_array).flatten().filter_map(Bson::as_str).any(|name| name.contains('.')) {
@@ -103,7 +107,8 @@ fn deltas(config: &Config, key: Document, mut description: Document) -> Result<V
 
     let mut writes = Vec::new();
     let mut removed = Document::new();
-    // Without that list, a dot may be part of a name. `report_risk` warns, and fails only in the mode `strict`.
+    // Without `disambiguatedPaths`, a dot is read as nesting, which may be wrong. `report_risk` warns of that, or fails
+    // with `inexact.copy.handling.mode=strict`.
     let check = |path: &str| {
         if !is_disambiguated && path.contains('.') {
             connector_support::inexact::report_risk(config, HANDLER, AMBIGUOUS)?;
@@ -111,15 +116,18 @@ fn deltas(config: &Config, key: Document, mut description: Document) -> Result<V
         Ok::<_, Error>(())
     };
 
-    // One update cannot both shorten an array and change its items.
+    // One update cannot both shorten an array and change its items, so each truncation is a write of its own.
     for truncation in description.get_array("truncatedArrays").into_iter().flatten() {
         let found = truncation.as_document().and_then(|fields| fields.get_str("field").ok().zip(fields.get("newSize")));
         let (path, size) = found.ok_or_else(|| lacks("truncatedArrays"))?;
         check(path)?;
+        // Pushing no items with `$slice` shortens the array. `Write::delta` updates paths of an existing document, and
+        // is no upsert.
         writes.push(Write::delta(key.clone(), doc! {"$push": {path: {"$each": [], "$slice": size}}})?);
     }
 
     for path in description.get_array("removedFields").map_err(|_| lacks("removedFields"))? {
+        // `$unset` takes the paths as keys, and ignores their values.
         removed.insert(path.as_str().ok_or_else(|| lacks("removedFields"))?, "");
     }
 
@@ -135,6 +143,7 @@ fn deltas(config: &Config, key: Document, mut description: Document) -> Result<V
 
 /// An event of Debezium's MongoDB connector.
 fn debezium(operation: &str, key: Document, mut event: Document) -> Result<Write> {
+    // An event whose document has its own `_id` needs no key, so the key's error is raised where it is needed.
     let key = key.get_str("id").map_err(|_| lacks("id")).and_then(json::parse).map(|id| doc! {"_id": id});
     if operation == "d" {
         return Write::delete(key?);
@@ -187,10 +196,12 @@ fn row(operation: &str, columns: Document, mut event: Document) -> Result<Write>
     }
 
     let mut after = take(&mut event, "after")?;
+    // The columns of the primary key are in `_id`, and are not repeated.
     retain(&mut after, &|name, _| !columns.contains_key(name));
     match operation {
         // A snapshot's read has all values, so text that looks like the placeholder is real.
         _ if operation == "r" || !after.values().any(is_unavailable) => Write::replace(key, after),
+        // A change of the key arrives as a delete and a create, so no stored document has the missing value.
         "c" => Err(Error::data("the row's key has changed, and a TOAST value is missing; set REPLICA IDENTITY FULL")),
         _ => {
             // The merge keeps the stored values of the unchanged columns. `true` makes it an upsert.

@@ -22,6 +22,7 @@ pub(super) const CLASSES: &[&str] = &[
     "UuidStrategy",
 ];
 
+/// How an id is made. A side is the record's key or its value.
 pub(super) enum Ids {
     ObjectId,
     Uuid {
@@ -41,6 +42,7 @@ pub(super) enum Ids {
 impl Ids {
     pub(super) fn new(config: &Config) -> Result<Ids, ConfigError> {
         let class = simple_name(config.text(ID_STRATEGY));
+        // The side is the record's key if the class name contains `Key`, and otherwise its value.
         let side = Side::of_class(class);
         Ok(match class {
             "" | "BsonOidStrategy" => Ids::ObjectId,
@@ -69,7 +71,8 @@ impl Ids {
         matches!(self, Ids::Fields(Side::Key, _) | Ids::Provided { side: Side::Key, .. })
     }
 
-    /// The id for a record. It fails if the record does not provide a valid one.
+    /// The id for a record. It fails if the record does not provide a valid one. `documents` has the record, and
+    /// converts each side to BSON at its first use, so an unused side need not be a document.
     pub(super) fn make(&self, documents: &mut Documents<'_>) -> Result<Bson> {
         let id = match self {
             Ids::ObjectId => Some(ObjectId::new().into()),
@@ -77,8 +80,10 @@ impl Ids {
             Ids::Uuid { is_binary: false } => Some(Uuid::new().to_string().into()),
             Ids::Position => Some(position(documents.record).into()),
             Ids::Fields(side, projection) => {
+                // `require` returns the key or the value as a document, and fails if it is null.
                 let mut fields = documents.require(*side)?.clone();
-                // Records that differ only inside such a nested document would get the same id.
+                // An allow list that names a nested document but none of its fields empties it. Records that differ
+                // only inside that document would get the same id. The suffix `.**` keeps all of its fields.
                 if let Some(path) = projection.as_ref().and_then(|projection| projection.emptied(&fields)) {
                     return Err(Error::data(format!("the id would omit all fields of `{path}`; list `{path}.**`")));
                 }
@@ -106,7 +111,7 @@ pub(super) fn position(SinkRecord { origin, .. }: &SinkRecord) -> String {
     format!("{}#{}#{}", origin.partition.topic, origin.partition.partition, origin.offset)
 }
 
-/// An id without any value would merge all such records into one document.
+/// False for a document that has only empty documents. Such an id would merge all those records into one.
 fn has_value(id: &Bson) -> bool {
     id.as_document().is_none_or(|fields| fields.values().any(has_value))
 }

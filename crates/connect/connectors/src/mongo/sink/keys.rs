@@ -20,7 +20,12 @@ pub(super) const TIME_FIELD: &str = "timeseries.timefield";
 pub(super) const TIME_FORMAT: &str = "timeseries.timefield.auto.convert.date.format";
 const OVERRIDE: &str = "topic.override.";
 
+/// The keys that a topic can override. The sink replaces MongoDB's Java connector, and accepts its keys and class
+/// names.
 pub(super) fn keys() -> Vec<Key> {
+    // `text`, `flag` and `count` define a string, a boolean that defaults to false, and a number from 0 that defaults
+    // to 0. `class` defines a key whose value names one of the given Java classes, in the given package below
+    // `com.mongodb.kafka.connect`. `ignored` gives the reason why an accepted key has no effect.
     let mut chain = class(CHAIN, "The steps that change each document.", "sink.processor", processors::CLASSES);
     chain.kind = KeyType::List;
     let strategy = |name, doc, classes| class(name, doc, "sink.writemodel.strategy", classes);
@@ -46,7 +51,7 @@ pub(super) fn keys() -> Vec<Key> {
             strategies::CLASSES,
         ),
         flag(DELETES, "Whether a tombstone deletes its document. Otherwise it is an error."),
-        // The first two strategies are those that need no value.
+        // Only the first two strategies need no record value, which a tombstone lacks.
         strategy(DELETE_STRATEGY, "How a tombstone finds its document.", &strategies::CLASSES[..2]),
         class(HANDLER, "Applies the values as change events.", "sink.cdc", handlers::CLASSES),
         chain,
@@ -55,6 +60,8 @@ pub(super) fn keys() -> Vec<Key> {
         count("max.batch.size", "The most writes in a command. 0 means 1000."),
         count(DUPLICATE_TIMEOUT, "How long a write waits for a unique value that another document has.")
             .default("30000"),
+        // This is `behavior.on.reused.offset`: whether a record may replace another document whose id has the same
+        // topic, partition and offset.
         connector_support::reused_offsets::key(),
         flag("bulk.write.ordered", "Not used.")
             .default("true")
@@ -71,7 +78,8 @@ pub(super) fn keys() -> Vec<Key> {
             .one_of(&["", "en", "en-US"]),
         text(TOLERANCE, "Overrides `errors.tolerance` for invalid documents.").one_of(&["none", "all", "data"]),
         flag("mongo.errors.log.enable", "Not used.").default("true").ignored("skipped records are always logged"),
-        // The slice has the connector's short name, under which an inexact copy stops the task by default.
+        // This is `inexact.copy.handling.mode`, for data that cannot be copied exactly. The slice is `mongodb-sink`.
+        // With that name as the connector's class, the default stops the task. With the Java name, it only warns.
         connector_support::inexact::key(&crate::features::MONGO_SINK_NAMES[1..]),
     ];
     for side in ["key", "value"] {
@@ -81,6 +89,9 @@ pub(super) fn keys() -> Vec<Key> {
                 &format!("The {side}'s field that names the {part}."),
             ));
         }
+        // A projection keeps or omits the listed fields. The keys with the prefix are for the strategies that make an
+        // id from a part of the key or the value. Those without it are their fallback, and the list also serves the
+        // projectors in `post.processor.chain`.
         for prefix in ["", "document.id.strategy.partial."] {
             let kind =
                 text(&format!("{prefix}{side}.projection.type"), "Whether an id keeps or omits the listed fields.");
@@ -128,6 +139,7 @@ pub(super) fn for_topic(topic: &str, error: ConfigError) -> ConfigError {
 pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
     let keys = keys();
     let mut found = unused(config);
+    // An invalid override is left to the connector's validation.
     for (topic, own) in overrides(config).unwrap_or_default() {
         let unused = unused(&own);
         // A common key is ineffective only if no topic's overrides make use of it.
@@ -140,6 +152,7 @@ pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
     };
     for name in config.with_prefix(OVERRIDE).keys() {
         let is_known = split_override(name, &keys).is_some_and(|(topic, _)| is_read(topic));
+        // `unmet` returns "this key has no effect unless" with the given text if the condition is false.
         found.extend(unmet(&[(&format!("{OVERRIDE}{name}"), is_known, "it names a topic and a key of this sink")]));
     }
     found

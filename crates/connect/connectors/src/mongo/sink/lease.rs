@@ -25,7 +25,7 @@ const EXPIRED: &str = "the sink's lease has expired";
 pub(super) struct Lease {
     host: Arc<dyn TaskHost>,
     config: Config,
-    /// The task's and the server's time before the last commit.
+    /// The task's and the server's time before the last commit. The server's is `None` if it has not reported one.
     start: Option<(Instant, Option<DateTime>)>,
     /// It exceeds [`TERM`] while commands need longer to reach the server.
     term: Duration,
@@ -75,6 +75,7 @@ async fn find_form(client: &Client, (database, collection): &Namespace, command:
     }
 
     for (form, probe) in probes {
+        // The last argument is a session, which only a retryable write needs.
         let is_checked = match client.command(database, encode(&probe)?, None).await.map_err(failure) {
             Err(error) if error.kind == ErrorKind::Retriable => return Err(error),
             Err(error) => error.message.contains(EXPIRED),
@@ -130,6 +131,7 @@ impl Lease {
 
     /// Call it before each command. It fails if the group has fenced the task.
     /// It renews the lease if needed, and returns the deadline to put into the command, if the server can check one.
+    /// `command` is an insert, an update or a delete of `records` in the collection `namespace`.
     pub(super) async fn begin(
         &mut self,
         client: &Client,
@@ -147,18 +149,22 @@ impl Lease {
         // lease cannot end too late.
         if self.age() >= TERM / 2 {
             let now = Instant::now();
+            // The response to `hello` has the server's time, as `localTime`.
             let hello = client.command("admin", encode(&doc! {"hello": 1})?, None).await.map_err(failure)?;
+            // The records are not written yet, so the commit has the first offset of each of their partitions.
             self.host.commit(self.first_offsets(records)).await?;
             self.start = Some((now, hello.get_datetime("localTime").ok()));
         }
 
+        // The commit can take so long that the renewed lease has already expired.
         if self.age() >= self.term {
             return Err(self.retry_if_expired(Error::failed(EXPIRED)));
         }
 
         let start =
             self.start.and_then(|(_, server_time)| server_time).zip(self.forms.get(&command).copied().flatten());
-        // Without a deadline, or with a longer one than a new owner waits for, the command may be late.
+        // Without a deadline, or with a longer one than a new owner waits for, the command may be late. `release`
+        // warns of `in_doubt` if the task loses its partitions before the command is known to have been in time.
         if start.is_none() || self.term > TERM {
             self.in_doubt = self.first_offsets(records);
         }
@@ -198,12 +204,14 @@ impl Lease {
     }
 
     /// The task loses partitions.
-    /// This ends the lease, and reports each command that may still arrive late as a difference of the copy.
+    /// This ends the lease. For each command that may still arrive late, it warns that the collection may differ from
+    /// the topic.
     pub(super) fn release(&mut self) {
         self.start = None;
         for (partition, CommittedOffset { offset, .. }) in std::mem::take(&mut self.in_doubt) {
             let message = "a write may reach MongoDB after those of the partition's next owner; check the documents, or \
                 reset the connector to this offset";
+            // `None` means that there is no table whose snapshot would repair the difference.
             self.config.warnings().copy_differs(&format!("{partition} at offset {offset} (late write)"), None, message);
         }
     }

@@ -83,16 +83,19 @@ impl Processor {
         Ok(chain)
     }
 
-    /// `ids` is the strategy that makes an `_id`.
+    /// Applies this step to a record's key and value. `ids` is the strategy that makes an `_id`.
     pub(super) fn apply(&self, documents: &mut Documents<'_>, ids: &Ids) -> Result<()> {
         let record = documents.record;
+        // `get` converts a side to a document on first use. It returns `None` for a null, and fails if the side is no
+        // document.
         match (self, documents.get(Side::Value)?) {
             (Processor::Project(side, projection), _) => {
                 documents.get(*side)?.into_iter().for_each(|document| projection.apply(document))
             }
             (Processor::Rename(rules), _) => {
                 for side in [Side::Key, Side::Value] {
-                    // A key that is no document fails only where it is needed.
+                    // A key that is no document, such as a plain string, is skipped here. It fails the record only in a
+                    // step that needs it.
                     if let Ok(Some(document)) = documents.get(side) {
                         rename(document, side.name(), rules)?;
                     }
@@ -102,6 +105,7 @@ impl Processor {
             (_, None) => {}
             (Processor::AddId { overwrites }, Some(value)) => {
                 if *overwrites || !value.contains_key(ID) {
+                    // The strategy may read both sides, which ends the borrow of `value`. `require` gets it again.
                     let id = ids.make(documents)?;
                     documents.require(Side::Value)?.insert(ID, id);
                 }
@@ -114,6 +118,7 @@ impl Processor {
     }
 }
 
+/// The topic and the timestamp are those after the transforms. `origin` is the record as it was read from Kafka.
 fn add_position(value: &mut Document, SinkRecord { record, origin }: &SinkRecord) {
     value
         .insert("topic-partition-offset", format!("{}-{}-{}", record.topic, origin.partition.partition, origin.offset));
@@ -145,6 +150,7 @@ fn matching_rule(paths: &str, pattern: &str, replace: &str) -> Result<Rename, St
     let part = Regex::new(pattern).map_err(|error| error.to_string())?;
     let malformed = || format!(r"`{replace}` names a group that `{pattern}` lacks; write \$ for $, and \\ for \");
     let groups = Vec::from_iter(part.capture_names());
+    // As in Java, a `$` that does not name a group is an error.
     let replacement = Replacement::parse(replace, &groups, UnknownGroup::Malformed).ok_or_else(malformed)?;
     Ok(Rename::Matching { paths: Pattern::new(paths)?, part: part.into(), replacement })
 }
@@ -169,8 +175,8 @@ fn replace_all(pattern: &Regex, text: &str, replacement: &Replacement) -> Result
     Ok(result + &text[copied..])
 }
 
-/// Renamed fields move to the end.
-/// `parent` is the path of `document`. The paths of nested fields have their parents' new names.
+/// Applies the rules to the fields of `document`, whose path is `parent`, and to those of nested documents. Renamed
+/// fields move to the end. The paths of nested fields have their parents' new names.
 fn rename(document: &mut Document, parent: &str, rules: &[Rename]) -> Result<()> {
     let mut renamed = Vec::new();
     for (old, mut value) in std::mem::take(document) {

@@ -68,10 +68,12 @@ fn emptied(document: &Document, paths: &[&[String]]) -> Option<String> {
     })
 }
 
-/// As in the original, a listed document keeps only its listed fields.
+/// Removes the fields that `paths` do not list. As in MongoDB's connector, a listed document keeps only its listed
+/// fields.
 fn allow(document: &mut Document, paths: &[&[String]]) {
     retain(document, &|name, value| {
         let Some(rests) = below(name, paths) else { return true };
+        // `children` yields the value if it is a document, or the documents in it if it is an array.
         for child in children(value) {
             allow(child, &rests);
         }
@@ -80,9 +82,13 @@ fn allow(document: &mut Document, paths: &[&[String]]) {
     });
 }
 
-/// `*` removes the fields that are not documents, and `**` removes all.
+/// Removes the fields that one path of a block list names. A part `*` removes all fields at its level that are not
+/// documents, even arrays and even if further parts follow. Those parts apply within the remaining documents. A part
+/// `**` removes all fields at its level. A prefix such as `abc*` has an effect only as the last part.
 fn block(document: &mut Document, path: &[String]) {
     let Some((first, rest)) = path.split_first() else { return };
+    // `retain` keeps the fields for which the closure returns true. `children` yields the value if it is a document, or
+    // the documents in it if it is an array.
     retain(document, &|name, value| {
         if first == name || first == "*" {
             for child in children(value) {

@@ -37,19 +37,23 @@ impl Routes {
 /// How the records of a topic are written.
 pub(super) struct Route {
     pub config: Config,
-    /// `None` with a handler of change events.
+    /// What builds the write of a record. `None` with `change.data.capture.handler`, which derives the writes from a
+    /// change event.
     strategy: Option<Strategy>,
     /// The fields that name the database and the collection.
     fields: [Option<(Side, String)>; 2],
 }
 
 impl Route {
+    /// Checks a topic's settings: the connector's, with that topic's overrides.
     fn new(config: Config) -> Result<Arc<Route>, ConfigError> {
         if config.get("database").is_none_or(|name| name.contains(['/', '\\', '.', ' ', '"', '$'])) {
             return Err(ConfigError::new("database", r#"name a database, without spaces or any of /\."$"#));
         }
+        // If `namespace.mapper` is the class `FieldPathNamespaceMapper`, fields of a record name its database or
+        // collection. Otherwise the settings for those fields are ignored.
         let is_mapped = config.text(MAPPER).contains("FieldPath");
-        // For each part, the configured fields. It can have one in the key and one in the value.
+        // For each part of the namespace, the fields that are configured in the record's key and in its value.
         let fields = ["database", "collection"].map(|part| {
             let field =
                 |side: Side| Some((side, config.get(&format!("{MAPPER}.{}.{part}.field", side.name()))?.to_owned()));

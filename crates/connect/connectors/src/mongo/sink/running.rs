@@ -12,7 +12,8 @@ use crate::mongo::client::{Client, URI};
 const TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Waits until the current commands with this comment have ended. Listing a user's own commands needs no privilege.
+/// Waits until the current commands with this `comment` have ended. The connector puts it into its commands to
+/// recognize them. Listing a user's own commands needs no privilege.
 pub(super) async fn wait(client: &Client, config: &Config, comment: &str) -> Result<()> {
     let deadline = Instant::now() + TIMEOUT;
     let mut filter = doc! {"command.comment": comment};
@@ -21,10 +22,11 @@ pub(super) async fn wait(client: &Client, config: &Config, comment: &str) -> Res
         // With `localOps`, a `mongos` lists its own commands instead of those on the shards.
         let pipeline = vec![doc! {"$currentOp": {"localOps": true}}, doc! {"$match": &filter}, group];
         let command = doc! {"aggregate": 1, "pipeline": pipeline, "cursor": {}};
+        // `if_allowed` returns `None` after any error that is not transient.
         let Some(response) = client.if_allowed("admin", command).await? else {
             let message = "the server rejects `$currentOp`, so a stalled write of an earlier task could replace a newer \
                 document; check `server.api.strict`";
-            // This warns and continues without the wait. It fails only in the mode `strict`.
+            // This warns and continues without the wait. It fails only with `inexact.copy.handling.mode=strict`.
             return connector_support::inexact::report_risk(config, &format!("{URI} ($currentOp)"), message);
         };
 

@@ -1,4 +1,5 @@
-//! The write model strategies, for records that are documents.
+//! The write model strategies, which decide whether a record inserts, replaces, updates or deletes a document. They
+//! have the class names of MongoDB's own connector.
 
 use connect_api::{Config, ConfigError, Error, Result};
 use connector_support::{inexact, reused_offsets};
@@ -14,7 +15,7 @@ use crate::mongo::{ID, simple_name};
 const DELETE_BY_KEY: &str = "DeleteOneDefaultStrategy";
 const DELETE_BY_KEY_FIELDS: &str = "DeleteOneTombstoneBusinessKeyStrategy";
 const INSERT: &str = "InsertOneDefaultStrategy";
-/// The first two need no value.
+/// The strategies' class names. The first two need no record value, so only they can handle a tombstone.
 pub(super) const CLASSES: &[&str] = &[
     DELETE_BY_KEY,
     DELETE_BY_KEY_FIELDS,
@@ -29,14 +30,17 @@ pub(super) const CLASSES: &[&str] = &[
 ];
 
 pub(super) struct Strategy {
+    /// How a document's `_id` is made from its record (`document.id.strategy`).
     ids: Ids,
+    /// The post processors, which change each document before it is written.
     chain: Vec<Processor>,
     class: String,
     /// Whether a tombstone deletes its document.
     deletes: bool,
-    /// Whether it finds the document by a business key: fields of the document that identify it instead of `_id`.
+    /// Whether a tombstone finds its document by a business key: fields that identify it instead of `_id`.
     deletes_by_fields: bool,
-    /// A document whose id is its position is inserted, so that a recreated topic replaces nothing.
+    /// Whether a document whose id is its record's position (topic, partition and offset) is inserted instead of
+    /// replaced. A recreated topic repeats positions, and must not overwrite the earlier documents.
     keeps_positions: bool,
     config: Config,
 }
@@ -74,11 +78,14 @@ impl Strategy {
         matches!(self.ids, Ids::Fields(..) | Ids::Provided { .. })
     }
 
-    /// Runs the post processors, and builds the record's write.
+    /// Runs the post processors, and builds the record's write. `documents` has the record's key and value as
+    /// documents. One of the processors adds the `_id` to the value, but keeps an existing one unless `OVERWRITES` is
+    /// set.
     pub(super) fn write(&self, documents: &mut Documents<'_>) -> Result<Write> {
         self.chain.iter().try_for_each(|step| step.apply(documents, &self.ids))?;
-        // A tombstone derives the id from its key. `report_risk` warns of a mismatch, and fails only in the mode
-        // `strict`.
+        // A tombstone has no value, so its id comes from its key, and it would miss a document with another `_id`.
+        // `report_risk` warns of that under the key `OVERWRITES`, and fails only with
+        // `inexact.copy.handling.mode=strict`.
         if self.deletes
             && let Some(id) = documents.get(Side::Value)?.and_then(|document| document.get(ID).cloned())
             && self.ids.make(documents).ok() != Some(id)
@@ -92,6 +99,7 @@ impl Strategy {
             (None, _) => Err(Error::data(format!("the value is null; set `{DELETES}=true`, or filter out tombstones"))),
             // `true` uses the id's fields as a business key.
             (_, DELETE_BY_KEY_FIELDS) => Write::delete(self.key(self.ids.make(documents)?, true)?),
+            // A key with an `_id` is the filter of the delete. Any other key is itself the id.
             (_, DELETE_BY_KEY) => {
                 let key = std::mem::take(documents.require(Side::Key)?);
                 Write::delete(if key.contains_key(ID) {
@@ -101,6 +109,7 @@ impl Strategy {
                 })
             }
             (Some(value), INSERT) => Write::insert(value),
+            // The id is checked because the value may have kept its own. Such a document is replaced as usual.
             (Some(value), _)
                 if self.keeps_positions && value.get_str(ID).is_ok_and(|id| id == ids::position(documents.record)) =>
             {

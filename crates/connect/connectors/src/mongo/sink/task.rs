@@ -2,6 +2,9 @@
 //!
 //! `put` returns when the server has acknowledged all writes, except the [blocked](super::blocked) ones. A retry continues
 //! with the unacknowledged command.
+//!
+//! The lease is the time after an offset commit in which the task may start commands, because the commit has proved
+//! that it owns its partitions. Its `stamps` store the id of each topic's collection in the metadata of those offsets.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -27,7 +30,7 @@ use crate::mongo::{ID, Namespace, TOLERANCE, encode, tolerates_errors};
 const MAX_STATEMENTS: usize = 1000;
 /// A larger statement is sent alone.
 const MAX_COMMAND_BYTES: usize = 4 << 20;
-/// A full list is emptied.
+/// When `time_series` reaches this length, it is emptied.
 const MAX_KNOWN_TIME_SERIES: usize = 1024;
 /// The server's code for an update whose path leads through a value that has no such field.
 const PATH_NOT_VIABLE: i32 = 28;
@@ -55,9 +58,10 @@ pub(super) struct WriteTask {
     pending: VecDeque<Pending>,
     /// The writes that wait for a unique value which another document still has.
     blocked: Blocked,
-    /// The collections that were written since the last flush, unless records name them.
+    /// The collections that were written since the last flush, except those that records choose by their fields.
     written: BTreeMap<Namespace, Arc<Route>>,
-    /// It shrinks to find the statement for which the server rejects a whole command.
+    /// The maximum number of statements in the next command. It shrinks to find the statement for which the server
+    /// rejects a whole command.
     limit: usize,
     /// The time series collections that are known to exist.
     time_series: Vec<Namespace>,
@@ -107,6 +111,7 @@ impl WriteTask {
         // The next command gets a new `txnNumber`, so that the server does not take it for a retry.
         self.commands.start_again();
         for (index, record) in records.iter().enumerate() {
+            // The route follows the topic after the transforms. `origin` is where the record was read.
             let route = self.routes.get(&record.record.topic)?;
             match route.plan(record) {
                 Ok((_, writes)) if writes.is_empty() => self.host.skip(record, "it is no insert, update or delete"),
@@ -147,7 +152,7 @@ impl WriteTask {
         let first = &self.pending[0];
         let writes = Vec::from_iter(self.pending.range(..count).map(|pending| &pending.write));
         // The committed offsets store the collection's id, to detect a replaced one. That needs a fixed collection per
-        // topic.
+        // topic, which a mapped route lacks: its records name their database or collection.
         if !first.route.is_mapped() {
             let (database, collection) = &first.namespace;
             let target = format!("{database}.{collection}");
@@ -190,14 +195,17 @@ impl WriteTask {
         self.blocked.add(route, &namespace, &records[record], write, error)
     }
 
-    /// Handles the first pending write, which the server has rejected.
+    /// Handles the first pending write, which the server has rejected with the error `code`. The write counts as done,
+    /// waits, is split, or makes its record a bad one. `records` is the current batch.
     async fn recover(&mut self, records: &[SinkRecord], code: i32, error: Error) -> Result<()> {
-        // After a restart, an insert may find its own document. It then counts as done.
+        // After a restart, records are replayed, so an insert may find its own document. It then counts as done.
         let is_replay = code == DUPLICATE_KEY && self.is_inserted().await?;
         if code == DUPLICATE_KEY && !is_replay {
             let Pending { record, route, namespace: (database, collection), write } = &self.pending[0];
             let position = ids::position(&records[*record]);
-            // A later record may free the value of another unique index, so the write waits.
+            // If the duplicate is in a unique index other than `_id`, a later record may free the value, so the write
+            // waits. A route, which has the settings for a topic, allows that if it has a timeout for the wait and its
+            // ids are not generated.
             if !is_duplicate_id(&error) && write.command == UPDATE && route.waits_for_unique_values() {
                 return self.block(records, error);
             } else if is_duplicate_id(&error)
@@ -205,16 +213,20 @@ impl WriteTask {
                 && !reused_offsets::overwrites(&route.config)
             {
                 // The id is the record's topic, partition and offset, but the document differs. So the offset was used
-                // before.
+                // before, for example in a topic that was created again. The task fails, unless the user has set
+                // `behavior.on.reused.offset=overwrite`.
                 let document = format!("the document {position} of {database}.{collection}");
                 return Err(reused_offsets::failure(document, "set another `collection` or `document.id.strategy`"));
             }
         }
 
         let Some(Pending { record, route, namespace, write }) = self.pending.pop_front() else { return Ok(()) };
-        // A delta is an update with only the changed paths of an event.
+        // A delta is an update with only the paths that a change event has changed. These two errors mean that a path
+        // does not fit the document's structure.
         if write.is_delta && (code == PATH_NOT_VIABLE || error.message.contains("must be an array")) {
-            // A later event has replaced a part of the path, and will be replayed too. The other paths still count.
+            // In a replay, the document already reflects a later event, which has replaced a part of the path and will
+            // be replayed too. The other paths still count, so `split` makes one delta for each path, and only a delta
+            // with a single path is skipped.
             match write.split()? {
                 parts if parts.len() == 1 => {
                     self.host.skip(&records[record], "the document no longer has an updated path")
@@ -332,15 +344,18 @@ impl SinkTask for WriteTask {
                 self.commands.lease.stamps.open(partition, offset);
             }
         }
+        // The next command waits until the lease of the partitions' former owner has ended.
         self.commands.wait_for_former_owner();
         Ok(())
     }
 
     async fn flush(&mut self, consumed: SinkOffsets) -> Result<SinkOffsets> {
-        // While the server is unavailable, the check would hold up a stop or a rebalance. Later tasks find the old id.
+        // `batch` is set after a retriable error. The server may then be unavailable, and the check would hold up a
+        // stop or a rebalance. A later task still finds the old id.
         if self.batch.is_empty() {
             self.check_written().await?;
         }
+        // The offsets are lowered to the first blocked writes, and get the collections' ids as metadata.
         Ok(self.commands.lease.committable(consumed))
     }
 

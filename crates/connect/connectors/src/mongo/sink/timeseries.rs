@@ -17,7 +17,8 @@ pub(super) struct TimeField {
 impl TimeField {
     /// `None` without the conversion.
     pub(super) fn new(config: &Config) -> Result<Option<TimeField>, ConfigError> {
-        // The original's default describes ISO 8601 with optional sections, which `DatePattern` lacks.
+        // The default pattern of MongoDB's own connector describes ISO 8601 with optional sections, which `DatePattern`
+        // lacks. So such a pattern counts as none.
         let pattern =
             config.get(TIME_FORMAT).filter(|pattern| !(pattern.starts_with("yyyy-MM-dd") && pattern.contains('[')));
         let pattern = pattern.map(DatePattern::new).transpose().map_err(|why| ConfigError::new(TIME_FORMAT, why))?;
@@ -25,18 +26,21 @@ impl TimeField {
         Ok(name.map(|name| TimeField { name: name.to_owned(), pattern }))
     }
 
-    /// Converts a number of milliseconds or a string in the time field to a date. Other values stay as they are.
+    /// Converts Unix milliseconds or a string in the time field to a date. A string without an offset is in UTC. Fails
+    /// if such a value is not a valid time. A missing field and values of other types stay as they are.
     pub(super) fn convert(&self, document: &mut Document) -> Result<()> {
         let ms = match (document.get(&self.name), &self.pattern) {
             (Some(Bson::Int32(ms)), _) => Some(i64::from(*ms)),
             (Some(Bson::Int64(ms)), _) => Some(*ms),
             (Some(Bson::Double(ms)), _) if ms.is_finite() => {
-                // The note lets the caller warn of the lost fraction.
+                // This sets a thread-local flag, from which the sink warns of the lost fraction.
                 Loss::TruncatedTime.note_if(ms.fract() != 0.0);
                 // The detour through `i128` makes a number out of range fail instead of saturate.
                 i64::try_from(*ms as i128).ok()
             }
             (Some(Bson::String(text)), Some(pattern)) => {
+                // The parser is lenient. A result is not exact if it has ignored text, has carried an overflow such as
+                // month 13 into the next field, or has read a fraction of a second as a number of milliseconds.
                 pattern.parse_checked(text, &TimeZone::UTC).ok().and_then(|(ms, is_exact)| is_exact.then_some(ms))
             }
             (Some(Bson::String(text)), None) => {
@@ -55,6 +59,7 @@ impl TimeField {
 /// Creates the collection unless it exists.
 pub(super) async fn create(client: &Client, (database, collection): &Namespace, config: &Config) -> Result<()> {
     let list = doc! {"listCollections": 1, "nameOnly": true, "filter": {"name": collection}};
+    // Both commands run without a session (`None`), which only a retryable write needs.
     let response = client.command(database, encode(&list)?, None).await.map_err(failure)?;
     match response
         .get_document("cursor")

@@ -18,11 +18,12 @@ pub(super) const DELETE: Command = ("delete", "deletes");
 pub(super) struct Write {
     pub command: Command,
     pub statement: RawDocumentBuf,
-    /// It has the changed paths of an event. In a replay, it can meet a document in which they no longer exist.
+    /// Whether it updates only the paths that a change event names. In a replay, it can meet a document in which they
+    /// no longer exist.
     pub is_delta: bool,
     /// It replaces or deletes its document, so the earlier writes of that document have no effect.
     pub is_whole: bool,
-    /// By default, the server replaces such a field by the current time.
+    /// Whether a top-level field is the timestamp 0, which the server by default replaces by the current time.
     pub has_zero_timestamp: bool,
 }
 
@@ -50,7 +51,7 @@ impl Write {
         Ok(Write { command, statement, is_delta: false, is_whole: command == DELETE, has_zero_timestamp })
     }
 
-    /// It moves `_id` to the front, as the server does.
+    /// An insert of the document. It moves `_id` to the front, as the server does.
     pub(super) fn insert(mut document: Document) -> Result<Write> {
         let id = document.remove(ID).map(|id| (ID.to_owned(), id));
         Write::new(INSERT, &id.into_iter().chain(document).collect())
@@ -58,6 +59,8 @@ impl Write {
 
     /// Replaces the document that has the fields of `key`, or inserts it.
     pub(super) fn replace(key: Document, document: Document) -> Result<Write> {
+        // `Write::new` looks for the timestamp 0 only at the top level of the statement, and an update nests the
+        // document below that.
         let has_zero_timestamp = has_zero_timestamp(&document);
         // The server would read a name with `$` as an operator, so such a document goes into a pipeline as a literal.
         let replacement = match document.keys().any(|name| name.starts_with('$')) {
@@ -81,7 +84,7 @@ impl Write {
         Write::new(DELETE, &doc! {"q": equal(key)?, "limit": 1})
     }
 
-    /// An insert has none.
+    /// The query that selects the write's document. An insert has none.
     pub(super) fn query(&self) -> Option<&RawDocument> {
         self.statement.get_document("q").ok().filter(|_| self.command != INSERT)
     }

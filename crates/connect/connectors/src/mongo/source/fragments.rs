@@ -16,12 +16,14 @@ const MAX_FRAGMENTS: usize = 8;
 pub(super) struct Fragments(Vec<RawDocumentBuf>);
 
 impl Fragments {
-    /// The whole event with the token of its last fragment, or `None` if more fragments follow.
-    /// The last fragment can be passed again until `clear` is called.
+    /// The whole event, or `None` if more fragments follow. An event that is not split is returned as it is. Each
+    /// fragment has its own resume token in `_id`. The whole event gets the last one, so a stream resumes after all of
+    /// them. The earlier fragments stay until `clear` is called, so that the caller can pass the last one again.
     pub(super) fn join<'a>(&mut self, event: &'a RawDocument) -> Result<Option<Cow<'a, RawDocument>>> {
         let Ok(split) = event.get_document(SPLIT) else { return Ok(Some(Cow::Borrowed(event))) };
         // Fragments count from 1.
         let [number, count] = ["fragment", "of"].map(|name| split.get_i32(name).unwrap_or(0) as usize);
+        // The limit bounds the memory of one event.
         if count > MAX_FRAGMENTS {
             return Err(Error::fatal(format!(
                 "an event has over {MAX_FRAGMENTS} fragments; use `$project` in `pipeline`"

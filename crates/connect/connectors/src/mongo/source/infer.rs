@@ -1,4 +1,4 @@
-//! Infers the schema of a document, with the original's names and order of fields.
+//! Infers the schema of a document, with the same names and order of fields as MongoDB's own connector.
 
 use std::collections::BTreeMap;
 
@@ -27,6 +27,7 @@ enum Shape<'a> {
 }
 
 impl<'a> Shape<'a> {
+    /// The shape of a BSON value within `depth` documents and arrays. Fails if it is malformed or nested too deeply.
     fn of(value: RawBsonRef<'a>, depth: usize) -> Result<Shape<'a>> {
         Ok(match value {
             _ if depth > MAX_DEPTH => return Err(too_deep()),
@@ -36,9 +37,11 @@ impl<'a> Shape<'a> {
             RawBsonRef::Int64(_) => Shape::Plain(Type::Int64),
             RawBsonRef::Double(_) => Shape::Plain(Type::Float64),
             RawBsonRef::Binary(_) => Shape::Plain(Type::Bytes),
+            // The scale is part of a decimal's type in Connect, so values with different scales have different shapes.
             RawBsonRef::Decimal128(number) => Shape::Logical(Logical::Decimal(decimal(number)?.scale())),
             RawBsonRef::DateTime(_) | RawBsonRef::Timestamp(_) => Shape::Logical(Logical::Timestamp),
             RawBsonRef::Array(items) => {
+                // An array in Connect has one type for all items.
                 let mut shape = Shape::Unknown;
                 for item in items {
                     shape.merge(Shape::of(item.map_err(Error::data)?, depth + 1)?);

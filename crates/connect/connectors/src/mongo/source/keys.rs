@@ -19,10 +19,12 @@ pub(super) const START_TIME: &str = "startup.mode.timestamp.start.at.operation.t
 pub(super) const TOMBSTONES: &str = "publish.full.document.only.tombstone.on.delete";
 pub(super) const TOPIC_MAP: &str = "topic.namespace.map";
 
+/// The connector's own keys. `class` declares a key that accepts only these built-in classes of MongoDB's Java
+/// connector, from the given subpackage. An `ignored` key is accepted but has no effect, for the given reason.
 pub(super) fn keys() -> Vec<Key> {
     let format = |name, doc| text(name, doc).one_of(&["json", "bson", "schema"]).default("json");
     let positive = |name, doc| count(name, doc).within(1..=i32::MAX.into());
-    // The keys of the copy have older names without the prefix.
+    // The copy is the initial read of the existing documents. Its keys have older names without `startup.mode.`.
     let copy = |key: Key| key.clone().alias(key.name.trim_start_matches("startup.mode."));
     let tuning = |name| copy(text(name, "Not used.")).ignored("the copy reads one batch at a time");
     vec![
@@ -87,7 +89,9 @@ pub(super) fn keys() -> Vec<Key> {
             .one_of(&["none", "all"]),
         text(QUEUE, "The topic for those events. The default is the worker's dead letter queue."),
         flag("mongo.errors.log.enable", "Not used.").default("true").ignored("skipped events are always logged"),
-        // The slice has the connector's short name, under which an inexact copy stops the task by default.
+        // This is `inexact.copy.handling.mode`, which decides about data that cannot be copied exactly. Its default is
+        // `fail` under the short name `mongodb-source`, and `warn` under the Java class name, which the slice skips, so
+        // that configurations of MongoDB's connector run unchanged.
         connector_support::inexact::key(&crate::features::MONGO_SOURCE_NAMES[1..]),
     ]
 }
@@ -98,6 +102,7 @@ pub(super) fn copies(config: &Config) -> bool {
 }
 
 /// A warning for each key that has no effect. Each rule is a key, whether it has an effect, and the condition for that.
+/// The worker reports only the warnings for keys that the user has set.
 pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
     let [has_key_schema, has_value_schema] =
         ["output.format.key", "output.format.value"].map(|key| config.text(key) == "schema");

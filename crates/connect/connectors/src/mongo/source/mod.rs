@@ -42,6 +42,8 @@ impl Connector for MongoSource {
         // Building the queries and the records' formats checks their keys.
         let mut errors = Vec::from_iter(queries::Queries::new(&context.config).err());
         errors.extend(records::Records::new(&context.config).err());
+        // This connects and authenticates, and returns the kind of deployment. Its errors are about `connection.uri`
+        // (`URI`).
         match Client::check(context).await {
             Ok(Topology::ReplicaSet | Topology::Sharded) => {}
             Ok(Topology::Standalone) => errors.push(ConfigError::new(
@@ -63,6 +65,7 @@ impl Connector for MongoSource {
     }
 
     fn check_offset(&self, _: &Config, _: &SourcePartition, offset: Option<&SourceOffset>) -> Result<()> {
+        // An offset is valid if its resume token can be parsed. `None` deletes the offset, which needs no check.
         offset.map(offset::token).transpose().map(drop)
     }
 

@@ -31,9 +31,11 @@ pub(super) fn partition(config: &Config) -> SourcePartition {
     SourcePartition::from_iter([("ns".to_owned(), config.get("offset.partition.name").unwrap_or(&default).into())])
 }
 
-/// For a connector without an offset: fails if it has one under other hosts, because a new start would leave a gap.
+/// For a connector without an offset under its present source partition: fails if `stored`, the partitions in which it
+/// has offsets, includes the same database and collection under other hosts. Starting again would skip the changes
+/// since that offset. With `offset.partition.name`, the user has chosen the partition, so nothing fails.
 pub(super) fn check_hosts(config: &Config, stored: &[SourcePartition]) -> Result<()> {
-    // The part of a partition's name after the hosts.
+    // The `DATABASE.COLLECTION` at the end of a partition's name, which is its field `ns`.
     fn path(partition: &SourcePartition) -> Option<&str> {
         Some(partition.get("ns")?.as_str()?.split_once("://")?.1.split_once('/')?.1)
     }
@@ -64,8 +66,9 @@ pub(super) fn time(token: &RawDocument) -> Option<Timestamp> {
     Some(Timestamp { time: (bits >> 32) as u32, increment: bits as u32 })
 }
 
-/// `resume` is given during the copy.
+/// The offset after the event with this `id`. `resume` is given during the copy.
 pub(super) fn new(id: &RawDocument, resume: Option<&RawDocument>) -> Result<SourceOffset> {
+    // `readable` gives JSON, or hexadecimal BSON if the document has invalid UTF-8.
     let mut offset = SourceOffset::from_iter([(ID.to_owned(), super::records::readable(id).into())]);
     if let Some(token) = resume {
         offset.insert(COPY.to_owned(), "true".into());
@@ -74,7 +77,7 @@ pub(super) fn new(id: &RawDocument, resume: Option<&RawDocument>) -> Result<Sour
     Ok(offset)
 }
 
-/// Where the stream resumes. The original's offsets of a copy do not have that.
+/// Where the stream resumes. `None` for an offset of a copy by MongoDB's own connector, which lacks `resume`.
 pub(super) fn token(offset: &SourceOffset) -> Result<Option<RawDocumentBuf>> {
     let field = match offset.contains_key(COPY) {
         true if !offset.contains_key(RESUME) => return Ok(None),

@@ -54,7 +54,7 @@ impl Queries {
             copy_pipeline: documents(config, COPY_PIPELINE)?,
             copied: copied.map_err(|why| ConfigError::new(COPY_REGEX, why))?,
             collation: document(config, "collation")?,
-            // The smaller of the two limits applies, and 0 means no limit.
+            // The smaller of the two limits applies. Only `batch.size` can be 0, which means no limit.
             batch_size: sizes.into_iter().filter(|size| *size > 0).min().unwrap_or(1),
             key_paths: BTreeMap::new(),
             start_time: start_time.map(parse_time).transpose()?,
@@ -103,7 +103,8 @@ impl Queries {
         client.cursor(database.unwrap_or("admin"), command, self.batch_size, wait).await
     }
 
-    /// Reads a collection as insert events. Even on a secondary, they have all changes up to `after`.
+    /// Reads a collection's existing documents, each in the shape of a change stream's insert event. `after` is the
+    /// cluster time at the start of the copy. Even on a secondary, the documents have all changes up to then.
     pub(super) async fn copy(
         &self,
         client: &Client,
@@ -111,6 +112,7 @@ impl Queries {
         after: Timestamp,
     ) -> DriverResult<RawBatchCursor> {
         let (database, collection) = namespace;
+        // The user's stages for the copy see the plain documents. Those of `self.pipeline` come later, and see events.
         let mut pipeline = self.copy_pipeline.clone();
         pipeline.push(doc! {"$replaceWith": {
             "_id": {"_id": "$_id", "copyingData": true},
@@ -122,10 +124,11 @@ impl Queries {
         // The stream's pipeline applies to the copy too, but only a change stream can split events.
         if !self.pipeline.is_empty() {
             pipeline.extend(self.pipeline.iter().filter(|stage| !stage.contains_key(SPLIT_STAGE)).cloned());
-            // As in the original's events, `ns` also follows the fields that the pipeline adds.
+            // This moves `ns` behind the fields that the pipeline adds, as in the events of MongoDB's Java connector.
             let move_back = doc! {"$replaceWith": {"$mergeObjects": ["$$ROOT", {"ns": "$__"}]}};
             pipeline.extend([doc! {"$set": {"__": "$ns"}}, doc! {"$unset": "ns"}, move_back, doc! {"$unset": "__"}]);
         }
+        // The command's own batch is empty. The cursor fetches the documents, `self.batch_size` at a time.
         let command = doc! {
             "aggregate": collection,
             "pipeline": pipeline,
@@ -138,7 +141,8 @@ impl Queries {
             collated.insert("collation", collation);
             // `None` sets no wait for new data, which only a stream needs.
             match client.cursor(database, collated, self.batch_size, None).await {
-                // A view allows only its own collation, and has no stream.
+                // A view allows only its own collation, so the command is repeated without one. A view has no change
+                // stream whose selection the copy would have to match.
                 Err(error) if code(&error) == NOT_SUPPORTED_ON_VIEW => {}
                 outcome => return outcome,
             }
@@ -152,6 +156,7 @@ impl Queries {
         for namespace in all {
             let name = format!("{}.{}", namespace.0, namespace.1);
             let find = doc! {"find": "collections", "filter": {"_id": &name}, "projection": {"key": 1}};
+            // `if_allowed` runs a command on this database, and returns `None` after any error that is not transient.
             let Some(response) = client.if_allowed("config", find).await? else {
                 let message = "a copied document's key lacks the shard key, so its changes can be in another partition; \
                     grant `read` on the database `config`, or use `output.schema.key`";
@@ -185,6 +190,7 @@ impl Queries {
     }
 
     /// The name or the pattern in the configuration, if no collection has it. A stream waits for one without an error.
+    /// `None` also if the collections cannot be listed.
     pub(super) async fn missing(&self, client: &Client) -> Option<String> {
         let database = self.config.get("database");
         let only = self.config.get("collection");
@@ -193,6 +199,7 @@ impl Queries {
         {
             return Some(format!("{database}.{}", only.unwrap_or("*")));
         }
+        // The pattern matters only if the source copies the existing documents.
         let pattern = self.config.get(COPY_REGEX).filter(|_| super::keys::copies(&self.config))?;
         self.namespaces(client).await.ok()?.is_empty().then(|| format!("`{COPY_REGEX}={pattern}`"))
     }
@@ -243,6 +250,7 @@ fn names(list: &RawArray) -> impl Iterator<Item = (String, bool)> {
 }
 
 async fn databases(client: &Client) -> Result<Vec<String>> {
+    // `None` means no session, which only a retryable write needs.
     let response =
         client.command("admin", encode(&doc! {"listDatabases": 1, "nameOnly": true})?, None).await.map_err(failure)?;
     let all = names(response.get_array("databases").map_err(Error::failed)?).map(|(name, _)| name);

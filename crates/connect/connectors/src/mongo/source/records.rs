@@ -68,6 +68,7 @@ impl Output {
     fn data(&mut self, document: &RawDocument, config: &Config) -> Result<Data> {
         let converter = &mut self.converter;
         let value = RawBsonRef::Document(document);
+        // In an event, changes to the server's own fields are not reported, because they do not make the copy inexact.
         converter.is_event = self.has_events;
         let schema = match &mut self.format {
             Format::Json(schema) => return Ok(Data::new(schema.clone(), converter.writer.text(value)?)),
@@ -118,7 +119,9 @@ impl Records {
         })
     }
 
-    /// The event's record or its dead letter. It reports an event without a record to `host`.
+    /// Converts a change event to its record. `None` if the event is skipped, which is reported to `host`, the worker.
+    /// If errors are tolerated, an event that cannot be converted is skipped too, or becomes a record for the dead
+    /// letter queue.
     pub(super) fn convert(&mut self, event: &RawDocument, host: &dyn TaskHost) -> Result<Option<Record>> {
         let mut parts = Parts::default();
         for (name, value) in event.iter().flatten() {
@@ -133,12 +136,14 @@ impl Records {
             }
         }
 
-        // The event goes to the topic of the old name, so the consumers of the new one do not see it.
+        // A rename goes to the topic of the old name, so the consumers of the new one do not see it. `report` stores a
+        // warning that their copies of the collection `to` differ from it.
         if let (Some("rename"), Some(target)) = (parts.operation, parts.to) {
             replacements::report(&self.config, target);
         }
 
         let position = || format!("the event {}", parts.id.map(readable).unwrap_or_default());
+        // The 1 is the number of skipped events.
         let skip = |reason: &str| host.skip_at(&position(), 1, reason);
         let Some(topic) = parts.ns.map_or(Ok(None), |ns| self.topics.get(ns))? else {
             skip("it has no `ns.db`, from which its topic is made");
@@ -146,14 +151,16 @@ impl Records {
         };
 
         let is_removed = matches!(parts.operation, Some("drop" | "dropDatabase" | "rename"));
-        // The consumers never see such an event if only documents are published. The temporary collection of `$out` is
-        // exempt.
+        // If only documents are published, the consumers never see such an event and keep the removed documents. The
+        // temporary collection that the aggregation stage `$out` fills and then renames is exempt.
         if self.is_document_only && is_removed && !parts.ns.is_some_and(replacements::is_temporary) {
             let message = "a collection was dropped or renamed, and its documents get no records; copy it again";
+            // `copy_differs` stores the warning under this key. `None` means that no snapshot of a table can repair the
+            // copy.
             self.config.warnings().copy_differs(&format!("{topic} (dropped)"), None, message);
         }
 
-        // `None` makes a tombstone.
+        // An event without a document, such as a delete, can have the value `None`, which makes a tombstone.
         let value = match parts.full {
             _ if !self.is_document_only => Some(event),
             Some(RawBsonRef::Document(document)) => Some(document),
@@ -180,14 +187,15 @@ impl Records {
         let data = value.map_or(Ok(Data::NULL), |document| self.value.data(document, &self.config));
         match data.and_then(|data| Ok(Record { key: self.key.data(key, &self.config)?, ..Record::new(topic, data) })) {
             Ok(record) => {
-                // Both sides are reported before either error is returned, so that no change is left for the next
-                // event.
+                // A change is a way in which the format has altered the document, such as a lost duplicate field. The
+                // changes of the key and the value are both reported before either error is returned, so that none is
+                // left for the next event.
                 let reported = self.key.report_changes(&self.config).and(self.value.report_changes(&self.config));
                 reported.map(|()| Some(record)).map_err(|error| error.context(position()))
             }
             Err(error) if tolerates_errors(&self.config) => {
                 skip(&error.message);
-                // The event gets no record, so the changes of its partial conversion do not count.
+                // The event gets no record, so the changes that its partial conversion has collected are dropped.
                 for output in [&mut self.key, &mut self.value] {
                     output.converter.writer.changes.0.clear();
                 }

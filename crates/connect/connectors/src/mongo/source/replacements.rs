@@ -19,20 +19,20 @@ const HISTORY_LOST: i32 = 286;
 const MAX_BATCH_EVENTS: u32 = 100;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Stores the difference for a namespace such as `{db: "shop", coll: "prices"}`.
+/// Reports that copies differ from a namespace such as `{db: "shop", coll: "prices"}`.
 pub(super) fn report(config: &Config, namespace: &RawDocument) {
     let parts = ["db", "coll"].into_iter().filter_map(|part| namespace.get_str(part).ok());
     report_name(config, &Vec::from_iter(parts).join("."));
 }
 
-/// Stores the difference for all that the stream watches.
+/// Reports the same for all that the stream watches.
 pub(super) fn report_all(config: &Config) {
     let parts = ["database", "collection"].into_iter().filter_map(|key| config.get(key));
     report_name(config, &Vec::from_iter(parts).join("."));
 }
 
 fn report_name(config: &Config, name: &str) {
-    // The worker shows this difference until a user dismisses it. `None` names no table that a snapshot could repair.
+    // The worker shows this report until a user dismisses it. `None` names no table that a snapshot could repair.
     config.warnings().copy_differs(&format!("{name} (replaced)"), None, MESSAGE);
 }
 
@@ -86,26 +86,33 @@ impl Watcher {
     }
 
     /// Reads one stream until the server closes it, and reports the collections in its events.
+    /// It calls `on_response` for each batch that arrives, even an empty one.
     async fn watch(&mut self, client: &Client, mut on_response: impl FnMut()) -> DriverResult<()> {
         let database = self.config.get("database");
         let mut options = doc! {"allChangesForCluster": database.is_none()};
         options.extend(self.time.map(|time| ("startAtOperationTime".to_owned(), time.into())));
         let pipeline = [&[doc! {"$changeStream": options}], &self.stages[..]].concat();
-        // An aggregation over a whole database or cluster has 1 as its target.
+        // An aggregation over a whole database or cluster has 1 as its target, and that over a cluster must run on the
+        // database `admin`. With a first batch of size 0, this command only opens the cursor.
         let command = doc! {"aggregate": 1, "pipeline": pipeline, "cursor": {"batchSize": 0}};
+        // The server waits this long for events before it sends an empty batch.
         let wait = Some(self.config.millis("poll.await.time.ms"));
         let mut cursor = client.cursor(database.unwrap_or("admin"), command, MAX_BATCH_EVENTS, wait).await?;
 
+        // `within` limits the wait for a response.
         while let Some(response) = client.within(cursor.try_next()).await? {
             on_response();
             let events = response.doc_slices()?.into_iter().filter_map(|event| event.ok()?.as_document());
+            // `stages` has reduced each event to `both`: the old and the new namespace of a rename, or twice that of a
+            // drop.
             let pairs = events.filter_map(|event| event.get_array("both").ok());
             for namespace in pairs.flatten().filter_map(|namespace| namespace.ok()?.as_document()) {
                 if !is_temporary(namespace) {
                     report(&self.config, namespace);
                 }
             }
-            // The time of the batch's end is kept, so that the stream continues there after an error.
+            // The resume token has the time of the batch's end, which advances without events too. The time is kept, so
+            // that the stream continues there after an error.
             let token = response
                 .as_raw_document()
                 .get_document("cursor")

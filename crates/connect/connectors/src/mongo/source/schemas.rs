@@ -22,7 +22,8 @@ pub(super) fn configured(config: &Config, key: &str) -> Result<Schema, ConfigErr
     }
 }
 
-/// The default schema. A key has only the event's id, and an event has its documents as JSON text.
+/// The default schema of a record's key or value. A key has only the id of the change stream event. A value has the
+/// event's fields under MongoDB's names, with the nested documents whose fields vary as JSON text.
 fn default(is_key: bool) -> Schema {
     let required = |name: &str| Field::new(name, Schema::of(Type::String));
     let optional = |name: &str, kind| Field::new(name, Schema::of(kind).with_optional(true));
@@ -39,6 +40,7 @@ fn default(is_key: bool) -> Schema {
         optional("truncatedArrays", Type::Array(truncation.named("truncatedArray"))),
         text("disambiguatedPaths"),
     ];
+    // `ns` is the changed collection, `to` its new name after a rename, and `lsid` the session of a transaction.
     let fields = [
         required("_id"),
         text("operationType"),
@@ -111,7 +113,7 @@ impl Parser {
         for field in node["fields"].as_array().ok_or_else(|| Error::data("a record needs `fields`"))? {
             // The fields inherit the namespace of the record's full name.
             let mut schema = self.parse(&field["type"], name.rsplit_once('.').unwrap_or_default().0)?;
-            // The original gives an optional field no default.
+            // MongoDB's own connector gives an optional field no default.
             if !schema.optional && !field["default"].is_null() {
                 let default = match (&schema.kind, field["default"].as_str()) {
                     (Type::Bytes, Some(text)) => {

@@ -125,7 +125,8 @@ fn check_selection(config: &Config, stored: Option<&connect_api::SourceOffset>) 
 }
 
 impl ChangeTask {
-    /// Finds where the stream starts, and whether the existing documents are copied first.
+    /// Finds where the change stream starts, and whether the existing documents are copied first. A *token* is
+    /// MongoDB's resume token, a position in that stream.
     pub(super) async fn start(context: TaskContext) -> Result<ChangeTask> {
         let config = context.connector.config.clone();
         let mut queries = Queries::new(&config)?;
@@ -133,13 +134,17 @@ impl ChangeTask {
         let partition = offset::partition(&config);
         let stored = context.host.offset(&partition).await?;
         if stored.is_none() {
-            // The partition's name has the hosts. An offset under other hosts must not be mistaken for a first start.
+            // The name of the source partition has the hosts of the connection URI. This fails if an offset is stored
+            // under other hosts, because a new start would leave a gap.
             offset::check_hosts(&config, &context.host.stored_partitions().await?)?;
         }
 
+        // A stored offset lacks a token only if MongoDB's own connector has written it during a copy.
         let resume = stored.as_ref().map(offset::token).transpose()?.flatten();
         let was_copying = stored.as_ref().is_some_and(|stored| stored.contains_key(offset::COPY));
-        // Depending on `inexact.copy.handling.mode`, `report_event` and `report_risk` stop the task or only report.
+        // `keys::copies` says whether the configuration requests a copy. Depending on `inexact.copy.handling.mode`,
+        // both reports can stop the task. Otherwise `report_event` stores a notice until a user dismisses it, and
+        // `report_risk` only warns.
         match (was_copying, keys::copies(&config), &resume) {
             (false, ..) => {}
             (_, false, _) => inexact::report_event(&config, "startup.mode", "an interrupted copy stays incomplete")?,
@@ -154,7 +159,7 @@ impl ChangeTask {
 
         // An interrupted copy starts again, so its old selection does not matter.
         let selection = check_selection(&config, stored.as_ref().filter(|_| !was_copying));
-        // A trial run stores no offsets, so it must not wait for the first.
+        // A trial run only shows sample records. It stores no offsets, so it must not wait for the first.
         let first_offset = if resume.is_some() || context.is_trial { FirstOffset::Stored } else { FirstOffset::Unsent };
         // The token is taken before the copy, so the stream has all changes that are made during it.
         let token = match resume {
@@ -173,6 +178,8 @@ impl ChangeTask {
             copy = Some(CopyProgress { remaining: all.clone(), all, after, documents: 0 });
         }
 
+        // A stream waits for an absent collection without an error, so a misspelled name needs a warning. `missing` is
+        // the configured name or pattern if no collection matches it.
         let missing = queries.missing(&client).await;
         match &missing {
             Some(name) => {
@@ -182,7 +189,8 @@ impl ChangeTask {
             None => config.warnings().withdraw(MISSING),
         }
 
-        // The watcher is a second stream, which reports dropped collections that `pipeline` may hide.
+        // The watcher is a second stream, which reports the drops and renames of collections that the user's `pipeline`
+        // may hide. There is none without a pipeline, or for a single collection.
         let mut background = JoinSet::new();
         if let Some(watcher) = Watcher::new(&config, &queries.pipeline, &token).filter(|_| !context.is_trial) {
             background.spawn(watcher.run(Client::new(&context.connector).await?));
@@ -239,7 +247,7 @@ impl ChangeTask {
         // An idle server responds too. The worker cannot notice one that hangs, because this call waits for it as for data.
         let limit = self.config.millis("poll.await.time.ms") + MAX_RESPONSE_DELAY;
         let overdue_at = *self.overdue_at.get_or_insert_with(|| Instant::now() + limit);
-        // The cursor keeps its request across an interruption.
+        // The cursor keeps its request across an interruption, which is the worker's demand that `poll` returns.
         let response = tokio::select! {
             biased;
             response = self.client.within(cursor.try_next()) => {
@@ -273,7 +281,8 @@ impl ChangeTask {
         let mut has_more = false;
         let is_split = self.queries.splits_events();
 
-        // The server closes a stream when its collection or database is dropped, renamed or replaced.
+        // The server closes a stream when its collection or database is dropped, renamed or replaced. The cursor id is
+        // then 0, and `report_all` reports that copies of the watched collections may differ from them.
         let cursor_id = response.as_raw_document().get_document("cursor").and_then(|cursor| cursor.get_i64("id"));
         if self.copy.is_none() && cursor_id.is_ok_and(|id| id == 0) {
             replacements::report_all(&self.config);
@@ -291,7 +300,7 @@ impl ChangeTask {
             match (bytes < MAX_BATCH_BYTES).then(|| self.records.convert(&whole, &*self.host)) {
                 Some(Ok(record)) => records.extend(record),
                 Some(Err(error)) if last.is_none() => return Err(error),
-                // The events before an invalid one are delivered first.
+                // The batch is full, or the event is invalid and those before it are delivered first.
                 _ => {
                     has_more = true;
                     break;
@@ -413,9 +422,11 @@ impl ChangeTask {
         let to = to_text(&next, Style::Relaxed)?;
         let reason = "the resume token has left the oplog, and changes after it were skipped";
         self.config.warnings().copy_differs(TOLERANCE, None, reason);
+        // The worker counts and logs this as one skipped event.
         self.host.skip_at(&from, 1, reason);
         let notice = json!({"error": error.context(reason).message, "from": from, "to": to});
         self.token = next;
+        // The notice becomes a record only if a dead letter queue is configured.
         self.batch(Vec::from_iter(self.records.dead_letter(from, notice.to_string())), &self.token)
     }
 }

@@ -16,7 +16,7 @@ pub(super) struct Topics {
     map: Document,
     /// The map's entries that start with a slash.
     templates: Vec<(Pattern, String)>,
-    /// By the bytes of an event's `ns`.
+    /// The cached topics, by the bytes of an event's `ns`, which names its database and collection.
     known: HashMap<Vec<u8>, Text>,
 }
 
@@ -39,20 +39,23 @@ impl Topics {
         Ok(Topics { config: config.clone(), map, templates, known: HashMap::new() })
     }
 
-    /// `None` if `ns` names no database.
+    /// The topic for a change event's `ns` document: the result of `name` between `topic.prefix` and `topic.suffix`.
+    /// Returns `None` if `ns` names no database.
     pub(super) fn get(&mut self, ns: &RawDocument) -> Result<Option<Text>> {
         if let Some(topic) = self.known.get(ns.as_bytes()) {
             return Ok(Some(topic.clone()));
         }
         let Ok(database) = ns.get_str("db") else { return Ok(None) };
+        // An event of a whole database has no collection.
         let name = self.name(database, ns.get_str("coll").unwrap_or_default())?;
         let [prefix, suffix, separator] =
             ["topic.prefix", "topic.suffix", "topic.separator"].map(|key| self.config.text(key));
         let topic = Text::from(join(&[prefix, &name, suffix], separator));
         if self.known.len() >= MAX_CACHED_TOPICS {
             self.known.clear();
-        // Names with the separator can collide. With a map, a shared topic may be intended.
         } else if self.map.is_empty() && self.known.values().any(|known| *known == topic) {
+            // Two collections can get the same topic if their names contain the separator, as `a_b.c` and `a.b_c` do
+            // with `_`. With `topic.namespace.map`, a shared topic may be intended, so there is no warning.
             self.config.warnings().warn("topic.separator", format_args!("several collections have the topic {topic}"));
         }
         self.known.insert(ns.as_bytes().to_vec(), topic.clone());

@@ -1,4 +1,7 @@
 //! Converts BSON to a value of a schema. A number that its field cannot hold is an error.
+//!
+//! A changed value is noted in two ways. `Loss` is the thread-local record that all of Connect's conversions use.
+//! `writer.changes` has what is specific to BSON, and `inexact.copy.handling.mode` decides whether that stops the task.
 
 use std::collections::HashMap;
 
@@ -14,7 +17,7 @@ const METADATA: [&str; 5] = ["clusterTime", "commitTimestamp", "collectionUUID",
 pub(super) struct Converter {
     /// Writes values as JSON text. It also collects the changes that make the copy inexact.
     pub writer: Writer,
-    /// The schemas of keys, and the default one of events, are meant to omit fields.
+    /// Whether the schema is meant to omit fields, as those of keys and the default one of events are.
     pub selects: bool,
     /// Whether a field's name can be a path. In an inferred schema, it is always a stored name.
     pub has_paths: bool,
@@ -40,7 +43,8 @@ fn nested<'a>(document: &'a RawDocument, path: &str) -> Result<Option<RawBsonRef
 }
 
 impl Converter {
-    /// Converts `value` to the type of `schema`. A `Loss` that it notes becomes a warning.
+    /// Converts `value` to the type of `schema`. A `Loss` that it notes becomes a warning. Each `note_if` records its
+    /// kind of change if the condition holds.
     pub(super) fn convert(&mut self, schema: &Schema, value: RawBsonRef<'_>) -> Result<Value> {
         use RawBsonRef as B;
         Ok(match (&schema.kind, value) {
@@ -51,9 +55,10 @@ impl Converter {
                 // Any other value becomes its JSON text, so a null in a required field becomes `null`.
                 Loss::AsText.note_if(value == B::Null);
                 let text = self.writer.text(value)?;
-                // Some styles write an id or a date as a JSON string, whose quotes are removed.
+                // Some JSON formats of `writer` give an ObjectId or a date as a JSON string, whose quotes are removed.
                 if text.starts_with('"') { json::parse(&text.to_owned().into())? } else { text.into() }
             }
+            // Bytes with a logical type are a Connect decimal.
             (Type::Bytes, B::Decimal128(number)) if schema.logical().is_some() => {
                 let decimal = decimal(number)?;
                 // The sign is the highest bit of a Decimal128, and Connect's decimals have no negative zero.
@@ -63,9 +68,12 @@ impl Converter {
             }
             (Type::Bytes, B::String(text)) => Bytes::copy_from_slice(text.as_bytes()).into(),
             (Type::Bytes, B::Binary(binary)) => {
+                // Connect's bytes cannot keep a subtype, such as UUID. The subtype 0 is generic data, and so loses
+                // nothing.
                 self.writer.changes.note_if(u8::from(binary.subtype) != 0, SUBTYPE);
                 Bytes::copy_from_slice(binary.bytes).into()
             }
+            // A document becomes its BSON encoding.
             (Type::Bytes, B::Document(document)) => Bytes::copy_from_slice(document.as_bytes()).into(),
             (Type::Array(item), B::Array(items)) => {
                 let items = items.into_iter().map(|element| self.convert(item, element.map_err(Error::data)?));

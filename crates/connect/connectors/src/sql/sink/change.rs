@@ -37,6 +37,7 @@ impl Field<'_> {
     /// The type of a new column for this field.
     pub(super) fn new_column_kind(&self, dialect: Dialect) -> Option<Kind> {
         if self.is_varbit_key && self.schema.is_some() && dialect == Dialect::Postgres {
+            // `None` means that the bit string has no fixed length.
             return Some(Kind::Bits(None));
         }
         column_kind_in(dialect, self.schema, &self.value)
@@ -60,19 +61,22 @@ pub(super) struct Change<'a> {
     pub part: Option<Part>,
     /// Whether a new read replaces all rows of its table.
     pub is_mirrored: bool,
-    /// How far the table is in such a read. The sink changes types only for one.
+    /// How far the table is in such a read. The sink changes types only for one. `of` leaves it at its default.
     pub logged: Logged,
     pub record: &'a Record,
 }
 
 impl<'a> Change<'a> {
     /// Returns `None` for a record that the configuration skips.
+    /// `record.record` is the record after the converters and transforms, and `record.origin` is the one that was
+    /// consumed.
     pub(super) fn of(record: &'a SinkRecord, settings: &'a Settings) -> Result<Option<Change<'a>>> {
         let value = &record.record.value.value;
         let operation = operation(value);
         let member = |name| value.get(name).unwrap_or(&Value::Null);
         // Debezium's operations are `c` (create), `r` (snapshot), `u` (update), `d` (delete), `t` (truncate) and `m`
         // (message). A value without one is a plain row or a tombstone.
+        // `settings.action` is the insert, upsert or update that `insert.mode` selects.
         let (mut action, row) = match operation {
             None if value.is_null() => (Action::Delete, value),
             None => (settings.action, value),
@@ -84,8 +88,8 @@ impl<'a> Change<'a> {
 
         match settings.deletes {
             _ if action != Action::Delete => {}
-            // The delete event before this tombstone has named the table.
-            // The table's name needs the event's `source`, which a tombstone lacks.
+            // The table's name needs the event's `source`, which a tombstone lacks. The delete event before it has
+            // already removed the row.
             Deletes::Apply if value.is_null() && settings.naming.needs_source() => return Ok(None),
             Deletes::Apply => {}
             Deletes::Skip => return Ok(None),
@@ -98,7 +102,8 @@ impl<'a> Change<'a> {
 
         let is_event = operation.is_some();
         let mut fields = if action == Action::Truncate { Vec::new() } else { key_fields(record, row, settings)? };
-        // This delete takes its key from the old row, in which some values may be invented.
+        // This delete takes its key from the old row. Unless `delete.full.row` declares that row complete, its columns
+        // outside PostgreSQL's replica identity may hold invented zeros or defaults.
         if operation == Some("d")
             && settings.key_mode == KeyMode::RecordValue
             && !row.is_null()
@@ -120,7 +125,8 @@ impl<'a> Change<'a> {
         let mut is_complete = true;
         if !matches!(action, Action::Delete | Action::Truncate) {
             is_complete = add_values(&mut fields, row, &record.record.topic, operation, settings)?;
-            // A patch updates only the columns that it has, so a TOAST value stays as it is.
+            // A patch updates only the columns that it has, so a TOAST value stays as it is. Like an upsert, it inserts
+            // a missing row.
             action = if action == Action::Upsert && !is_complete { Action::Patch } else { action };
         }
 
@@ -136,8 +142,8 @@ impl<'a> Change<'a> {
             is_complete,
             may_evolve,
             part,
-            // The sink follows a read if the table is meant to equal its source, which depends on whether the records
-            // have keys.
+            // `follows_reads` is true if the settings make the table an exact copy of its source. With `pk.mode=none`,
+            // that holds only for records without a key.
             is_mirrored: settings.follows_reads(record.origin.key.is_some()),
             logged: Logged::default(),
             record: &record.record,
@@ -490,6 +496,7 @@ impl Naming {
                 // Any placeholder but `${source.…}` is `${topic}`.
                 match (placeholder.strip_prefix("source."), self.by_topic.get(topic)) {
                     (None, Some(mapped)) => name += mapped,
+                    // `replaced` has the characters that the configuration does not keep in a table's name.
                     (None, None) => name += &topic.replace(self.replaced, "_"),
                     (Some(field), _) => {
                         let missing = || Error::data(format!("table.name.format needs the field {placeholder}"));

@@ -1,4 +1,7 @@
 //! The keys of the SQL sink, and the settings that they give.
+//!
+//! The sink accepts the keys of Confluent's and of Debezium's JDBC sink. If `connector.class` names Debezium's, it
+//! follows that sink's defaults.
 
 use std::collections::BTreeMap;
 
@@ -111,7 +114,7 @@ pub(super) enum Action {
     Patch,
     Delete,
     Truncate,
-    /// An insert that leaves a row with the same key as it is.
+    /// An insert that leaves a row with the same key as it is. The sink uses it for the notes in its own side table.
     Note,
 }
 
@@ -134,14 +137,18 @@ pub(super) enum Deletes {
 /// The unit of an integer that has no logical type and is written to a time column.
 #[derive(Clone, Copy)]
 pub(super) enum TimeUnit {
+    /// The key is not set, so any number but 0 is an invalid record.
     Unknown,
     Guess,
+    /// The nanoseconds in one unit.
     Nanos(i128),
 }
 
 /// The content of a string that has no schema and is written to a numeric column.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum DecimalFormat {
+    /// The key is not set. Text that may be a decimal in base64 is then an invalid record, unless it is plainly a
+    /// number.
     Unknown,
     Number,
     Base64,
@@ -150,6 +157,8 @@ pub(super) enum DecimalFormat {
 /// The encoding of a string that is written to a binary column.
 #[derive(Clone, Copy)]
 pub(super) enum BinaryFormat {
+    /// The key is not set. A string with a schema is stored as UTF-8. Any other is base64, but invalid if it may be
+    /// hex.
     Unknown,
     Base64,
     Base64Url,
@@ -174,18 +183,22 @@ pub(super) struct Settings {
     pub included: Vec<String>,
     pub excluded: Vec<String>,
     pub uses_defaults: bool,
+    /// Recognizes the placeholder of a TOAST value that an update did not change.
     pub unavailable: Unavailable,
     pub max_rows: usize,
-    /// Whether rows are named by offsets, and must not replace other rows.
+    /// Whether rows are keyed by topic, partition and offset, and must not replace other rows with a reused offset.
     pub checks_reuse: bool,
+    /// Whether a transform takes each record's topic from its content.
     pub routes_by_content: bool,
-    /// The patterns and replacements of the transforms `RegexRouter`.
+    /// The patterns and replacements of the `RegexRouter` transforms, to derive the table of another topic.
     pub routers: Vec<(Pattern, String)>,
     /// Whether another transform may rename topics.
     pub has_other_router: bool,
-    /// Whether the worker or a transform may drop a row before it reaches the task.
+    /// Whether the worker or a transform may drop a row before it reaches the task. The source's row count then does
+    /// not show that the table lacks rows.
     pub may_drop_rows: bool,
-    /// A hash of the connection's URL, without its parameters.
+    /// A hash of the connection's URL, without its parameters. It goes into the metadata of committed offsets, where it
+    /// lets a sink recognize another one that writes the same table.
     pub database: String,
     pub warnings: Warnings,
 }
@@ -200,6 +213,7 @@ pub(super) struct Naming {
 }
 
 impl Settings {
+    /// Reads the settings of a task, and rejects combinations that cannot work.
     pub(super) fn new(config: &Config) -> Result<Settings, ConfigError> {
         let dialect = Address::parse(config)?.dialect;
         let is_debezium = config.text("connector.class") == DEBEZIUM_CLASS;
@@ -246,7 +260,7 @@ impl Settings {
                 _ => KeyMode::None,
             },
             key_fields: list("pk.fields"),
-            // Unset, the key makes a delete an invalid record, except under Debezium's class name.
+            // If the key is not set, a delete is an invalid record. Under Debezium's class name it is skipped instead.
             deletes: match config.get("delete.enabled") {
                 Some("true") => Deletes::Apply,
                 None if !is_debezium => Deletes::Reject,
@@ -275,11 +289,13 @@ impl Settings {
             warnings: config.warnings().clone(),
         };
 
+        // These are the default names of the key columns for a record's topic, partition and offset.
         if settings.key_mode == KeyMode::Kafka && settings.key_fields.is_empty() {
             settings.key_fields = ["__connect_topic", "__connect_partition", "__connect_offset"].map(Into::into).into();
         }
         settings.check()?;
-        // Tasks see only their own topics. A transform may rename them.
+        // Two topics must not get the same table only because their names are adjusted. A task sees only its own
+        // topics, so all are checked here, unless a transform may rename them.
         if config.get("transforms").is_none() {
             settings.naming.check_topics(&config.list("topics"), dialect)?;
         }

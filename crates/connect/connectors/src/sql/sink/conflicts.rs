@@ -67,9 +67,9 @@ impl Conflicts {
         if self.is_empty() { None } else { self.0.get(&id(operation, old_key(operation))).map(|conflict| &**conflict) }
     }
 
-    /// An operation that lacks TOAST values, with those of its row's waiting change, which the table does not have yet.
-    /// An update omits a large PostgreSQL value (TOAST) that it has not changed. Returns `None` if the operation is
-    /// complete, or if no waiting change can add to it.
+    /// Returns the operation with the values that it lacks taken from its row's waiting change, which the table does
+    /// not have yet. An update omits a large PostgreSQL value (TOAST) that it has not changed. Returns `None` if the
+    /// operation is complete, or if no waiting change can add to it.
     pub(super) fn complete(&self, operation: &Operation) -> Option<Operation> {
         let earlier = &(!operation.is_complete).then(|| self.of(operation))??.operation;
         if earlier.action == Action::Delete {
@@ -77,6 +77,7 @@ impl Conflicts {
         }
 
         let mut merged = Operation { is_complete: earlier.is_complete, ..operation.clone() };
+        // `columns` has positions in the table's columns, and `parameters` has the value for each of them.
         for (position, value) in earlier.columns.iter().zip(&earlier.parameters) {
             // The table may have been altered between the two changes, so the columns are matched by name.
             let position = find_column(&operation.table.columns, &earlier.table.columns[*position].name);
@@ -85,9 +86,10 @@ impl Conflicts {
                 merged.parameters.push(value.clone());
             }
         }
+        // `SameKey` means that the operation does not change the row's key.
         if matches!(operation.old_row, OldRow::SameKey) {
             // With the earlier values added, the operation can take the earlier one's action, such as an upsert instead
-            // of a patch.
+            // of a patch, which is an upsert that lacks some columns.
             merged.action = earlier.action;
         }
         Some(merged)
@@ -123,6 +125,7 @@ impl Conflicts {
         }
     }
 
+    /// Drops the waiting changes of partitions that the task has lost.
     pub(super) fn close(&mut self, partitions: &[TopicPartition]) {
         self.0.retain(|_, conflict| !partitions.contains(&conflict.record.origin.partition));
     }
@@ -139,8 +142,8 @@ impl Conflicts {
         full.map(|(partition, _)| partition.clone()).collect()
     }
 
-    /// Deletes for the outdated rows of changes that have waited long, and that can restore every column of their rows.
-    /// Each is returned once.
+    /// Returns a delete for the outdated row of each change that has waited long for a unique value. The change must be
+    /// an upsert of every column, so that it can restore the row. Each delete is returned once.
     pub(super) fn vacate(&mut self) -> Vec<Operation> {
         let is_due = |conflict: &Conflict| {
             !conflict.is_vacated

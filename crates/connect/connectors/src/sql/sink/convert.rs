@@ -35,7 +35,7 @@ const CYCLE: i128 = 146_097 * DAY;
 const USUAL_YEARS: RangeInclusive<i128> = -719_160 * DAY..=2_932_000 * DAY;
 
 /// The column type for one of Avro's or Debezium's logical types, and the nanoseconds in a unit of its number.
-/// The unit is 0 for a type that is no time.
+/// The unit is 0 for a type that is no time. The 6 in a time's kind is its number of digits after the seconds.
 fn named_type(schema: &Schema) -> Option<(Kind, i128)> {
     let timestamp = |has_zone| Kind::Timestamp { has_zone, digits: 6 };
     let of_avro = || schema.parameter("logicalType");
@@ -105,7 +105,8 @@ pub(super) fn column_kind(schema: Option<&Schema>, value: &Value) -> Option<Kind
     })
 }
 
-/// Like [`column_kind`], for one database. MySQL's BIT is a number, so only PostgreSQL's would pad a `varbit(n)`.
+/// Like [`column_kind`], for one database. In PostgreSQL, a `varbit(n)` gets a column without a fixed length, because
+/// a fixed one would pad its values. MySQL's BIT is a number, so padding changes nothing there.
 pub(super) fn column_kind_in(dialect: Dialect, schema: Option<&Schema>, value: &Value) -> Option<Kind> {
     match column_kind(schema, value)? {
         Kind::Bits(_) if dialect == Dialect::Postgres && is_varbit(schema) => Some(Kind::Bits(None)),
@@ -134,7 +135,7 @@ enum Temporal {
 /// Converts the values of one record.
 pub(super) struct Converter<'a> {
     pub settings: &'a Settings,
-    /// Values without a schema follow Debezium's conventions.
+    /// Whether the record is a change event, whose values without a schema follow Debezium's conventions.
     pub is_event: bool,
     /// Set when a column cannot hold all digits of its value.
     pub has_rounded: Cell<bool>,
@@ -182,11 +183,12 @@ impl Converter<'_> {
         }
     }
 
-    /// Converts a value to the form that a column of this kind takes: null, text, bytes, an int64 or a float64.
+    /// Converts a value to the statement parameter for a column of this kind: null, text, bytes, an int64 or a float64.
+    /// `schema` is `None` for a value from a format without schemas, such as plain JSON.
     fn convert(&self, schema: Option<&Schema>, value: &Value, kind: &Kind) -> Result<Value> {
         let is_postgres = self.settings.dialect == Dialect::Postgres;
         // PostgreSQL has its own text for infinite values and for years outside 1 to 9999, so those come before other
-        // times.
+        // times. `infinity` recognizes the special numbers and texts by which Debezium and JDBC represent the former.
         if is_postgres && let Some(text) = literals::infinity(value, kind, self.is_event) {
             return Ok(text.into());
         }
@@ -211,15 +213,18 @@ impl Converter<'_> {
             (Kind::Json, _) => to_json(schema, value)?,
             (Kind::Array(item), Value::Array(items)) => self.array(schema, items, item)?.into(),
             (Kind::Bytes, Value::String(text)) => Value::Bytes(self.binary(schema, text)?),
+            // Without a schema, text for a numeric column may be a decimal in base64. Any other text is passed on.
             (Kind::Decimal(_) | Kind::Integer(_) | Kind::Float | Kind::Double, Value::String(text))
                 if schema.is_none() =>
             {
                 self.base64_decimal(text, kind)?.map_or_else(|| value.clone(), |decimal| decimal.to_string().into())
             }
+            // Debezium writes a decimal without a fixed scale as a struct of its scale and its unscaled value.
             (
                 Kind::Decimal(_) | Kind::Integer(_) | Kind::Float | Kind::Double | Kind::Text,
                 Value::Struct(_) | Value::Map(_),
             ) if let Some(decimal) = variable_decimal(value) => decimal.to_string().into(),
+            // PostgreSQL takes a bit string as binary digits, with leading zeros up to the column's length.
             (Kind::Bits(length), _) if let Some(bytes) = self.debezium_bits(schema, value) => match is_postgres {
                 true => {
                     let digits = bits::digits(&bytes, *length);
@@ -231,6 +236,7 @@ impl Converter<'_> {
                 }
                 false => bits::for_mysql(&bytes),
             },
+            // A bit string from Debezium becomes binary digits in a text column, and its number in a numeric column.
             (Kind::Text, Value::Bytes(bytes)) if is_bits(schema) => {
                 // The declared length of a `varbit(n)` is only its maximum, so it gets no padding.
                 let length = schema.filter(|_| !is_varbit(schema)).and_then(bits::declared_length);
@@ -241,6 +247,7 @@ impl Converter<'_> {
             {
                 bits::number(bytes).ok_or_else(|| Error::data("the bit string is too long for a number; use text"))?
             }
+            // `Geometry` is one of PostgreSQL's own geometric types, and `PostGis` a type of that extension.
             (Kind::Geometry, _) if let Some(text) = literals::geometry(value) => text.into(),
             // MySQL's spatial columns take the SRID and then the WKB.
             (Kind::Bytes, Value::Struct(_) | Value::Map(_)) if let Some((srid, wkb)) = spatial(value) => {
@@ -252,8 +259,10 @@ impl Converter<'_> {
                 0 => hex(&wkb).into(),
                 _ => format!("SRID={srid};{}", hex(&wkb)).into(),
             },
+            // An hstore is PostgreSQL's type for a map of strings.
             (Kind::Hstore, _) if let Some(text) = hstore(value) => text.into(),
             (Kind::Interval, _) if let Some(number) = value.as_i64() => {
+                // Debezium writes a duration in microseconds, with or without its schema.
                 let is_micros = self.is_event || schema.and_then(named_type).is_some();
                 let unit = if is_micros { MICRO } else { self.unit(number, kind)? };
                 // Before version 15, PostgreSQL reads only 32 bits of microseconds.
@@ -261,6 +270,7 @@ impl Converter<'_> {
                 self.clock(i128::from(number) * unit)
             }
             (Kind::Integer(_), Value::Float32(_) | Value::Float64(_) | Value::Decimal(_)) => {
+                // `with_scale` fails if digits would be lost, so a fraction is rejected and not rounded.
                 let whole = value.to_string().parse::<Decimal>().and_then(|number| number.with_scale(0));
                 whole.map_err(|_| Error::data("the number is not an integer"))?.to_string().into()
             }
@@ -274,6 +284,7 @@ impl Converter<'_> {
             (_, Value::Float32(number)) => self.float(number.to_string().parse().unwrap_or(f64::NAN))?,
             (_, Value::Float64(number)) => self.float(*number)?,
             (_, Value::Array(_) | Value::Map(_) | Value::Struct(_)) => to_json(schema, value)?,
+            // An integer of any width becomes an int64. Text and bytes are passed on.
             _ => value.as_i64().map_or_else(|| value.clone(), Value::Int64),
         })
     }
@@ -299,7 +310,8 @@ impl Converter<'_> {
         })
     }
 
-    /// Hex has its letters in one case. Debezium's is lower case.
+    /// Whether the text has only hexadecimal digits, with all letters in one case. In a change event only lower case
+    /// counts, because Debezium writes that.
     fn may_be_hex(&self, text: &str) -> bool {
         let has_only =
             |letters: RangeInclusive<u8>| text.bytes().all(|digit| digit.is_ascii_digit() || letters.contains(&digit));
@@ -385,6 +397,7 @@ impl Converter<'_> {
         // Debezium writes microseconds for a column with more than three digits after the seconds.
         let is_fine = self.is_event && matches!(kind, Kind::Time(4..) | Kind::Timestamp { digits: 4.., .. });
         Ok(match (self.settings.time_unit, kind) {
+            // `integer.time.unit` names the unit.
             (TimeUnit::Nanos(unit), _) => unit,
             // Zero is the same in every unit.
             (TimeUnit::Unknown, _) if number != 0 => {

@@ -1,7 +1,8 @@
 //! Alters the copy of a captured table when a migration has changed its source, if `auto.evolve` is set.
 //!
 //! A column loses NOT NULL when the records need that. Keys and [types](super::retype) change only for a table that the
-//! connector reads again or has reported, because only that read makes the earlier rows right. SQLite cannot alter either.
+//! connector reads again, or whose new key it has reported, because only a read makes the earlier rows right. SQLite
+//! cannot alter either.
 //!
 //! In such a read, change capture sends all rows of the table again. At its end, a sweep removes the other rows.
 //! `Stage::Pending` means that a read is due or running, and `Stage::Emptied` that one has left the table without rows.
@@ -57,6 +58,7 @@ pub(super) fn alteration<'a>(
     change: &Change<'_>,
     settings: &Settings,
 ) -> Option<Alteration<'a>> {
+    // `may_evolve` means that the change comes from change capture, and that the sink may alter its table.
     if !change.may_evolve
         || settings.dialect == Dialect::Sqlite
         || matches!(change.action, Action::Delete | Action::Truncate)
@@ -65,6 +67,7 @@ pub(super) fn alteration<'a>(
     }
 
     // A column that the change lacks also gets NULL, unless it has a default or the change only updates some columns.
+    // A change is not complete if a field was left out for its TOAST placeholder, which stands for an unchanged value.
     let needs_null =
         |column: &&Column| match change.fields.iter().find(|field| field.name.eq_ignore_ascii_case(&column.name)) {
             Some(field) => field.value.is_null(),
@@ -86,6 +89,7 @@ pub(super) fn alteration<'a>(
         return Some(Alteration::Retype(column, Kind::Interval));
     }
 
+    // `widening` finds the first column that needs a wider type and can keep its values.
     (change.logged.stage == Stage::Pending).then(|| retype::widening(columns, change, settings))?
 }
 
@@ -159,7 +163,8 @@ pub(super) fn has_own_key(settings: &Settings) -> bool {
     settings.key_mode == KeyMode::RecordKey && settings.key_fields.is_empty()
 }
 
-/// Whether the change's key may be another one than its table's, so that [`follow_key`] must decide.
+/// Whether the change's key may differ from its table's, so that [`follow_key`] must decide. The first `key_count`
+/// fields of a change are its key.
 pub(super) fn may_have_new_key(columns: &[Column], change: &Change<'_>, settings: &Settings) -> bool {
     let is_key =
         |field: &Field<'_>| columns.iter().any(|column| column.is_key && column.name.eq_ignore_ascii_case(field.name));
@@ -254,8 +259,8 @@ pub(super) async fn follow_key(
     let lock = (settings.dialect == Dialect::MySql).then(|| key_lock(&change.table));
     if let Some(lock) = &lock {
         let cells = available_rows(database, &format!("SELECT GET_LOCK({lock}, {KEY_LOCK_TIMEOUT_SECONDS})")).await?;
-        // `GET_LOCK` returns 1 once it has the lock. A server without the function returns no row, and the task
-        // continues without the lock.
+        // `GET_LOCK` returns 1 once it has the lock. `available_rows` returns no row after an error that is not
+        // retriable, such as a missing function or privilege. The task then continues without the lock.
         if cells.concat().first().is_some_and(|cell| cell.as_str() != Some("1")) {
             return Err(Error::retriable("another task is still changing the table's key"));
         }
@@ -263,7 +268,7 @@ pub(super) async fn follow_key(
 
     // An error is returned only after the lock has been released.
     let mut outcome = replace_key(database, columns, change, settings).await;
-    // No sweep follows that could make the new key the primary one.
+    // After a read without rows, no sweep follows that could make the new key the primary one.
     if let (Ok(fits), Stage::Emptied) = (&outcome, change.logged.stage) {
         let fits = *fits;
         outcome = finish_key(database, &change.table, settings.dialect).await.map(|()| fits);
@@ -282,8 +287,9 @@ fn key_lock(table: &TableName) -> String {
     format!("CONCAT('{INDEX_PREFIX}{}', CRC32({schema}))", digest(&table.name))
 }
 
-/// Does the work of `follow_key`, and has the same result. It creates an interim unique index on the change's key, and
-/// drops the old key. `finish_key` later makes that index the primary key.
+/// Does the work of `follow_key`. If a new key has been announced, it creates an interim unique index on the change's
+/// key, and drops the old key. `finish_key` later makes that index the primary key. `columns` are the table's columns
+/// before this call. Returns true if the sink should write the change, and false if it should skip it.
 async fn replace_key(
     database: &mut dyn Database,
     columns: &[Column],
@@ -301,27 +307,35 @@ async fn replace_key(
     let has_interim = indexes.iter().any(|(name, index)| is_interim(name, index));
     // An upsert by the change's key works only if a unique index has exactly its columns.
     let is_usable = indexes.values().any(is_wanted);
-    // `change.part` is the record's mark: a read is due, the new key has been reported, or the record belongs to the
-    // read with an id.
+    // `change.part` comes from a record header of change capture. `Due` says that a read will follow, and `Reported`
+    // that the key has changed and only the operator has been notified. A record of a running read has that read's id.
+    // An emptied table counts as being in a read, because its read had no row that could have shown the new key.
     let is_in_read = change.part.and_then(Part::id).is_some() || change.logged.stage == Stage::Emptied;
-    // Without `auto.repair`, a condition requests the read. A task that stopped here would never reach it.
+    // A renamed key column also announces a new key, and so does `Reported`. Without `auto.repair`, a user must request
+    // the read, and a task that failed on the new key here would never reach that read's records.
     let is_announced =
         is_in_read || change.part.is_some() || key.iter().any(|field| former_names(change, field.name).is_some());
-    // The key stays if nothing has announced a new one, if this is a late change from before the interim key, or if the
-    // table already has the key that is needed.
+    // The key stays in three cases: nothing has announced a new one; the table has an interim index on other columns,
+    // so that this change, being outside a read, is a late one with the previous key; or the table already has the
+    // needed key and no interim index.
     if !is_announced || (has_interim && !is_usable && !is_in_read) || (is_usable && !has_interim) {
-        // A change without a usable index is skipped only if a read will write its row.
+        // A change without a usable index is skipped only if a read will write its row. Otherwise the write is
+        // attempted, and the database decides.
         return Ok(is_usable || !(has_interim || change.logged.stage == Stage::Pending));
     }
 
-    // The new index comes first, so that a failure leaves the table with its old key. The earlier rows may lack its columns.
+    // The new index is created before the old key is dropped, so that a failure leaves the table with a key. It cannot
+    // be the primary key yet, because the existing rows may have NULL in its columns until the read rewrites them.
     let table = dialect.table(&change.table);
     let column_of = |field: &Field<'_>| {
+        // A null without a schema has no type, and gets a text column.
         let kind = field.new_column_kind(dialect).unwrap_or(Kind::Text);
         let existing = find_column(columns, field.name).map(|position| columns[position].clone());
         Column { is_key: true, ..existing.unwrap_or_else(|| Column::new(&settings.naming.fold_case(field.name), kind)) }
     };
     let key = Vec::from_iter(key.iter().map(column_of));
+    // MySQL limits the bytes of a key. `KeyTypes` divides them among the key's strings, and writes the column
+    // definitions. `is_too_long` and `has_own_length` are true only in MySQL, so only it gets `MODIFY`.
     let types = KeyTypes::new(database, &key, dialect);
 
     let mut statements = Vec::new();
@@ -335,7 +349,9 @@ async fn replace_key(
 
     if !is_usable {
         let names = Vec::from_iter(key.iter().map(|column| dialect.quote(&column.name))).join(", ");
-        // The source has at most one of the rows that share a new key, and the read writes that one again.
+        // Rows that share a value of the new key would make the unique index fail. The source has at most one of them,
+        // so all are deleted, and the read writes that one again. This needs a read that is due or running, and that
+        // replaces all rows of the table (`is_mirrored`).
         if change.is_mirrored && change.part.is_some_and(|part| part != Part::Reported) {
             // MySQL cannot select from the table that it deletes from, except through a derived table.
             let shared = format!("SELECT {names} FROM {table} GROUP BY {names} HAVING COUNT(*) > 1");
@@ -352,7 +368,8 @@ async fn replace_key(
     statements.extend(old.iter().map(|(name, index)| drop_index(&change.table, name, index, dialect)));
 
     for sql in statements {
-        // If another task has done the same, this one writes its batch again.
+        // Another task may have run the same statement first. The caller recognizes that by the database's message,
+        // which this error keeps, and retries the batch.
         database.execute(&sql, Vec::new()).await.map_err(|error| match error.kind {
             ErrorKind::Retriable => error,
             _ => Error::failed(format!(
@@ -362,9 +379,11 @@ async fn replace_key(
         tracing::info!(sql, "changed the key of a table");
     }
 
-    // The strings that have left the key need no limit.
+    // A string column that has left the key does not need the length limit of a key, so it becomes unlimited again.
+    // A failure is only logged, because the new key is already in place.
     let was_key = |column: &&Column| old.iter().any(|(_, index)| index.columns.contains(&column.name));
-    // `has_own_length` says that the sink has chosen the length, so one that a user has chosen stays.
+    // `has_own_length` is true if the length is the one that the sink would have chosen for the former key. Any other
+    // length is a user's, and stays.
     let former = Vec::from_iter(columns.iter().filter(was_key).map(|column| Column { is_key: true, ..column.clone() }));
     let former_types = KeyTypes::new(database, &former, dialect);
     let freed =

@@ -1,7 +1,8 @@
 //! Notices that someone has replaced a table, which then lacks the records before the committed offsets.
 //!
-//! The metadata of these offsets has the table's identity and name. In PostgreSQL, the identity is the OID. MySQL and
-//! SQLite have only a version that other DDL changes too, so there the table must also have lost rows.
+//! The metadata of these offsets has the table's name and its *mark*, which identifies it. In PostgreSQL, the mark is
+//! the OID. MySQL and SQLite have only a *version*, which changes when the table is created again but also with other
+//! DDL. So there the mark includes the table's *extent* (its rows and largest key), which must also have shrunk.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use super::statement::Table;
 use crate::sql::database::{Database, Kind, Version, available_rows, table_oid};
 use crate::sql::dialect::Dialect;
 
-/// `MARK@DATABASE:NAME` follows this text, or `MARK:NAME`. A mark is `OID` or `VERSION,ROWS,LARGEST_KEY`.
+/// The start of the metadata, which continues with `MARK@DATABASE:NAME` or `MARK:NAME`. A mark is `OID` or
+/// `VERSION,ROWS,LARGEST_KEY`.
 const PREFIX: &str = "vltava:table:";
 /// The shortest time between the queries for a table's OID, or for its extent while that only grows.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -44,6 +46,7 @@ impl Extent {
         };
         // The limit keeps the count cheap in a large table.
         let sql = format!("SELECT COUNT(*), {largest} FROM (SELECT 1 FROM {name} LIMIT {MAX_COUNTED_ROWS}) q");
+        // `available_rows` returns no rows for an error that is not retriable.
         let rows = available_rows(database, &sql).await?;
         let number = |index: usize| rows.first()?.get(index)?.to_string().parse::<i64>().ok();
         Ok(number(0).map(|rows| Extent { rows, largest_key: number(1) }))
@@ -119,20 +122,24 @@ impl Identities {
         database: &mut dyn Database,
         settings: &Settings,
     ) -> Result<()> {
+        // A mark is comparable only if the topic still goes to the table of the same name.
         let known = self.0.get(topic).filter(|known| known.quoted_name == table.quoted_name);
         let known = known.and_then(|known| known.mark.clone());
         let (mark, is_replaced) = if settings.dialect == Dialect::Postgres {
             if self.0.get(topic).is_some_and(|known| Instant::now() < known.next_check) {
                 return Ok(());
             }
+            // A view or a missing table has no OID here. The previous mark then stays.
             let oid = table_oid(database, &table.quoted_name).await?;
             (oid.map(Mark::Oid), matches!((&known, oid), (Some(Mark::Oid(old)), Some(new)) if *old != new))
         } else {
-            // This is due before every write, because the new rows would hide the loss of the old ones.
+            // This is due before every write, because the new rows would hide the loss of the old ones. A view has no
+            // version, and is not checked.
             let Some(version) = database.version(&table.full_name).await? else { return Ok(()) };
+            // This is true if the sink itself applies deletes or truncates, so that a smaller table can be normal.
             let removes_rows = settings.deletes == Deletes::Apply || settings.truncates;
-            // The extent to compare with. The rows are counted only after DDL, or if the version was so recent that a
-            // replacement could have the same one.
+            // The extent to compare with. The rows are counted only after DDL, or if the old version `is_recent`:
+            // MySQL's version is a time in seconds, so a replacement within the same second has the same one.
             let earlier = match &known {
                 Some(Mark::Contents(old, extent)) if old.text != version.text || (old.is_recent && !removes_rows) => {
                     *extent
@@ -157,12 +164,13 @@ impl Identities {
                 "{cause}, it lacks the earlier records of {topic}; reset the sink's offsets, or take a snapshot of its \
                  source"
             );
-            // The worker shows this warning until a user dismisses it or a new read of the source table repairs the
-            // copy.
+            // The worker shows this warning until a user dismisses it. A new snapshot of the source table could clear
+            // it too, but `None` names no such table.
             settings.warnings.copy_differs(&format!("{} (replaced)", table.name), None, message);
         }
 
-        // The write that follows changes the extent.
+        // Outside PostgreSQL, `next_check` is the time at which `measure` is due. That is at once, because the write
+        // that follows changes the extent.
         let pause = if settings.dialect == Dialect::Postgres { CHECK_INTERVAL } else { Duration::ZERO };
         let current = Identity {
             quoted_name: table.quoted_name.clone(),

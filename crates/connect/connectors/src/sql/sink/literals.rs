@@ -50,8 +50,8 @@ pub(super) fn distant_date(text: &str) -> Option<String> {
     Some(with_year(year.parse::<i64>().ok()?.into(), &rest.replace('T', " ").replace('Z', " Z")))
 }
 
-/// Converts Debezium's struct for a geometric type.
-/// Returns `None` if the value has none of its forms.
+/// Converts Debezium's struct for one of PostgreSQL's geometric types to PostgreSQL's text, such as `(1,2)` for a
+/// point. Returns `None` if the value is no such struct.
 pub(super) fn geometry(value: &Value) -> Option<String> {
     let field = |name| value.get(name);
     // The forms with fields of their own are a point, a line and a circle.
@@ -65,6 +65,8 @@ pub(super) fn geometry(value: &Value) -> Option<String> {
         return Some(format!("<{},{radius}>", geometry(center)?));
     }
 
+    // Boxes, line segments, paths and polygons share one struct. `wkb` has the points, and the map `extensions` has
+    // PostgreSQL's type and whether a path is closed.
     let extension = |name| field("extensions")?.get(name)?.as_str();
     let Value::Bytes(wkb) = field("wkb")? else { return None };
     // A line string, or a polygon with one ring, in little-endian well-known binary.
@@ -81,6 +83,7 @@ pub(super) fn geometry(value: &Value) -> Option<String> {
     Some(match (extension("type")?, &points[..]) {
         ("box", [first, _, opposite, ..]) => format!("{first},{opposite}"),
         ("polygon", [ring @ .., _]) if !ring.is_empty() => format!("({})", ring.join(",")),
+        // An open path has square brackets. A closed path and a line segment take the last arm.
         ("path", _) if extension("closed") == Some("false") => format!("[{}]", points.join(",")),
         _ => format!("({})", points.join(",")),
     })

@@ -26,7 +26,8 @@ pub(super) const IN_DOUBT: &str = "vltava:key-updates-in-doubt";
 /// Positions in a batch.
 #[derive(Default)]
 pub(super) struct Moves {
-    /// The deletes of each key update's create. There are none if they are in another partition.
+    /// By the position of each key update's create, those of its deletes. The list is empty if they do not directly
+    /// precede the create, for example because they are in another partition.
     pub deletes: HashMap<usize, Vec<usize>>,
     /// The deletes whose create may follow, in order.
     pub waiting: Vec<usize>,
@@ -35,9 +36,11 @@ pub(super) struct Moves {
 /// Finds the key updates in a batch, and pairs each create with the deletes that directly precede it in its partition.
 pub(super) fn find(records: &[&SinkRecord]) -> Moves {
     let mut moves = Moves::default();
-    // The latest deletes of each partition. Any next record there takes them out, so other records end their wait.
+    // For each partition, the positions of the deletes that wait for their create. The partition's next record removes
+    // them from here. Unless it is their tombstone or their create, they stay ordinary deletes.
     let mut open: HashMap<&TopicPartition, Vec<usize>> = HashMap::new();
 
+    // `record` has the content. `origin` has the partition and the offset from which it was consumed.
     for (index, SinkRecord { record, origin }) in records.iter().copied().enumerate() {
         let header =
             |name: &str| record.headers.iter().find(|header| *header.key == *name).map(|header| &header.data.value);
@@ -93,6 +96,7 @@ pub(super) fn transaction_length(operations: &[Operation]) -> usize {
     // A collation may ignore case and trailing spaces.
     let mut is_new = |key: &[Value]| keys.insert(format!("{key:?}").to_lowercase().replace(' ', ""));
     let is_independent = |operation: &&Operation| match &operation.old_row {
+        // The first `key_count` parameters are the new key.
         OldRow::Key(old) => is_new(old) && is_new(&operation.parameters[..operation.key_count]),
         _ => false,
     };

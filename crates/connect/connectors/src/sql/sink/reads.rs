@@ -31,13 +31,14 @@ pub(super) const PARTITION: &str = "vltava_partition";
 pub(super) const OFFSET: &str = "vltava_offset";
 /// It is 1 for a row of the read, and 0 for a change.
 pub(super) const IS_ROW: &str = "vltava_is_row";
-/// It is 1 if the table had no such row, and 2 if the database has rejected the record.
+/// It is 1 if the table lacked the row or had other values in it, 2 if the database has rejected the record, or else 0.
 pub(super) const STATE: &str = "vltava_state";
 pub(super) const OWN_COLUMNS: usize = 4;
+/// The number of side tables that a session caches.
 const MAX_SIDES: usize = 1000;
 
-/// The id in the log of a read that is due. The end of any read removes it. A negative id is a user's
-/// [choice](super::retype::choice) of a type.
+/// The id in the log of a read that is due: the connector has announced it, but not begun it. The end of any read
+/// removes it. A negative id is a user's [choice](super::retype::choice) of a type.
 pub(super) const DUE_ID: i64 = 0;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -68,6 +69,7 @@ impl Logged {
             format!("SELECT read_id, key_columns, end_offset FROM {} WHERE target = '{target}'", dialect.table(&log));
         let mut logged = Logged::default();
         let mut has_shown_nothing = false;
+        // `available_rows` returns no rows if the query fails with an error that is not retriable.
         for row in available_rows(database, &sql).await? {
             let [id, key, end] = &row[..] else { continue };
             match id.to_string().parse() {
@@ -119,7 +121,8 @@ impl Names {
 
         let mut sql = format!("INSERT INTO {log} (target, read_id, key_columns) VALUES ('{}', {id}, ", self.target);
         dialect.placeholder(1, &mut sql);
-        // Without columns to update, the clause leaves an existing entry as it is.
+        // Without columns to update, the clause leaves an existing entry as it is. With `is_primary_key`, MySQL would
+        // also check that no other unique key has matched, and the log has no other.
         let is_primary_key = false;
         sql += &format!("){}", dialect.on_conflict(&["target", "read_id"], &[], is_primary_key));
         database.execute(&sql, vec![serde_json::json!(key).to_string().into()]).await.map(drop)
@@ -162,7 +165,8 @@ impl Sides {
         settings: &Settings,
         rejected: &mut Rejected,
     ) -> Result<()> {
-        // The record's mark, if it has a row and the sink's table is meant to equal its source.
+        // The record's mark, if it has a row and the sink's table is meant to equal its source. The latter can depend
+        // on whether the source's records have keys.
         let part = |operation: &Operation| {
             let record = records[operation.index];
             let is_row = !matches!(operation.action, Action::Delete | Action::Truncate);
@@ -172,6 +176,7 @@ impl Sides {
         let mut notes = Vec::new();
         // The side tables need `auto.create`. Without it, the read's end reports that it cannot be applied.
         for operation in operations.iter().filter(|_| settings.creates_tables) {
+            // The other marks belong to no open read.
             let Some(part @ (Part::Row(id) | Part::Change(id))) = part(operation) else { continue };
             let side = self.side(database, operation, id, settings.dialect).await?;
             notes.push((note_of(operation, records[operation.index], side, part), operation));
@@ -190,7 +195,7 @@ impl Sides {
         Ok(())
     }
 
-    /// The side table of a read, with all columns of the operation.
+    /// The side table of the read `id`, with all columns of the operation, which is one record's write to its table.
     /// It logs the read, and creates or alters the side table if necessary.
     async fn side(
         &mut self,
@@ -200,6 +205,8 @@ impl Sides {
         dialect: Dialect,
     ) -> Result<Arc<Table>> {
         let table = &operation.table;
+        // This finds the first of the operation's columns that the side table lacks. `operation.columns` has positions
+        // in `table.columns`.
         let missing = |side: &[Column]| {
             operation
                 .columns
@@ -217,6 +224,7 @@ impl Sides {
             return Ok(side.clone());
         }
 
+        // The names are quoted, and the first `key_count` are those of the key.
         let names_of_columns = operation.names();
         names.log(database, id, &names_of_columns[..operation.key_count], dialect).await?;
 
@@ -242,7 +250,8 @@ impl Sides {
             }
         }
 
-        // The sink may have widened the table's column since.
+        // The sink may have widened a column of the table since the side table was created, and the side table must
+        // take the same values. SQLite cannot alter a column's type.
         for column in columns.iter_mut().skip(OWN_COLUMNS).filter(|_| dialect != Dialect::Sqlite) {
             let table_kind = find_column(&table.columns, &column.name).map(|position| &table.columns[position].kind);
             if let Some(kind) = table_kind.filter(|kind| **kind != column.kind) {
@@ -254,6 +263,7 @@ impl Sides {
         // This index makes a repeated note of the same record change nothing. `n` is the suffix of its name.
         create_index(database, &names.side, "UNIQUE", "n", &format!("{PARTITION}, {OFFSET}"), dialect).await?;
 
+        // Clearing the cache loses nothing, because every step above can be repeated.
         if self.0.len() >= MAX_SIDES {
             self.0.clear();
         }
@@ -290,6 +300,7 @@ fn note_of(operation: &Operation, record: &SinkRecord, side: Arc<Table>, part: P
 
     // The values of `PARTITION`, `OFFSET`, `IS_ROW` and `STATE`. The first two are the note's key.
     let own = [record.origin.partition.partition.into(), record.origin.offset, is_row.into(), 0].map(Value::Int64);
+    // `is_complete` and `old_row` say that no TOAST value has to be taken from an old row.
     Operation {
         index: operation.index,
         action: Action::Note,
@@ -314,11 +325,13 @@ async fn write(
     let notes = Vec::from_iter(group.iter().map(|(note, _)| note.clone()));
     let key_count = group[0].1.key_count;
 
+    // A run is a slice of notes that one statement can insert.
     let mut pending = statement::runs(&notes, settings);
     while let Some(run) = pending.pop() {
         match (statement::apply(database, run, dialect).await, run) {
             (Err(error), [note]) if error.kind == ErrorKind::Data => {
-                // The old row stays. A keyed record meets the same error in its table.
+                // The database has rejected this one note, so the table's old row stays. A record with a key gets the
+                // same error later, when it is applied to its table.
                 // A read's row without a key reaches no other table, so its record is rejected here.
                 if key_count == 0 && note.parameters[2] == Value::Int64(1) {
                     rejected.push((note.index, error));

@@ -1,8 +1,8 @@
 //! Gives the columns of a captured table's copy the types that a new read of it has, if the sink creates and alters tables.
 //!
-//! From the first record that announces the read, a field of another type goes to a further column. That replaces the
-//! field's column at the read's end, when all rows have been written again. So no old value needs a conversion.
-//! A column keeps a type that a user has chosen, for as long as its field keeps its own.
+//! From the first record that announces the read, a field of another type goes to an added column, its further column.
+//! That replaces the field's column at the read's end, when all rows have been written again. So no old value needs a
+//! conversion. A column keeps a type that a user has chosen, for as long as its field keeps its own.
 //!
 //! A sink that keeps a history or deleted rows never has such an end. Its column gets a type for the old and the new values.
 //!
@@ -115,6 +115,8 @@ fn new_type<'a>(
 }
 
 /// Whether one type has all values of another.
+/// `Integer` has its bits, `Decimal` its precision and scale unless it is unconstrained, and `Bits` its length if that
+/// is fixed.
 fn contains(wide: &Kind, narrow: &Kind) -> bool {
     use Kind::*;
     match (wide, narrow) {
@@ -132,7 +134,8 @@ fn contains(wide: &Kind, narrow: &Kind) -> bool {
     }
 }
 
-/// Whether the field at this position keeps its column. A wider integer does, because readers need not wait for it.
+/// Whether the field at this position gets no further column. A wider integer gets none, because its column can be
+/// widened in place, so that readers need not wait for the read's end.
 fn keeps_column(change: &Change<'_>, position: usize, own: &Kind, wanted: &Kind, settings: &Settings) -> bool {
     let is_wider = matches!((own, wanted), (Kind::Integer(bits), Kind::Integer(more)) if more > bits);
     // A further column needs a read's end to replace the old one, which only a table that mirrors its source gets. A
@@ -179,6 +182,8 @@ pub(super) fn adaptation<'a>(
 ) -> Option<Alteration<'a>> {
     change.fields.iter().find_map(|field| {
         let column = &columns[find_column(columns, field.name)?];
+        // `fold_case` puts a name in lower case if the sink's settings ask for that. `former_names` reads the column's
+        // earlier names at the source from a header of the record.
         let name = (column.name != field.name).then(|| settings.naming.fold_case(field.name));
         if let Some(name) = name.filter(|name| *name != column.name)
             && let Some(Value::Array(former)) = former_names(change, field.name)
@@ -251,7 +256,8 @@ pub(super) async fn promote(
     Ok(is_complete)
 }
 
-/// The statements that give a column the type and the values of another, and drop that one. They keep all indexes.
+/// The statements that give the column `old` the type and the values of its further column `new`, and remove `new`.
+/// They keep all indexes.
 async fn replacement(
     database: &mut dyn Database,
     table: &TableName,
@@ -263,7 +269,9 @@ async fn replacement(
     let name = dialect.quote(&old.name);
     let source = dialect.quote(&new.name);
     if dialect == Dialect::Postgres {
-        // Dropping the further column also drops the index of a new key on it, so `key` creates that again.
+        // PostgreSQL alters `old` in place, which keeps its indexes, and `USING` copies the values. If the read also
+        // changes the table's key, a unique index for that key may cover the further column and be dropped with it.
+        // `key` creates that index again on `old`, and is empty if there is none.
         let key = key_after_rename(database, table, &new.name, &old.name).await?.unwrap_or_default();
         return Ok(format!(
             "{alter} ALTER {name} DROP DEFAULT, ALTER {name} DROP NOT NULL, ALTER {name} TYPE {} USING {source};
@@ -272,11 +280,14 @@ async fn replacement(
         ));
     }
 
-    // MySQL would remove the column from each index, and so make a unique one stricter.
+    // MySQL drops `old` and renames `new`. That alone would remove the column from each index, and so make a unique one
+    // stricter.
     let mut sql = format!("{alter} DROP COLUMN {name}, RENAME COLUMN {source} TO {name}");
     // So each index on the column is dropped and added again in the same statement.
+    // `definitions` returns the lines of `SHOW CREATE TABLE`.
     for line in definitions(database, &dialect.table(table)).await? {
-        // This skips the lines of columns, of constraints and of the table's options.
+        // An index has a line such as `UNIQUE KEY name (columns)`. This skips the lines of columns, which start with a
+        // backtick, of `CREATE TABLE` and `CONSTRAINT`, and of the table's options, which follow `)`.
         let Some((head, parts)) = line.split_once(" (").filter(|_| !line.starts_with(['`', 'C', ')'])) else {
             continue;
         };

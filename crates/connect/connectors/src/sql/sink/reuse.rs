@@ -1,7 +1,8 @@
 //! With `pk.mode=kafka`, keeps the records of a recreated topic from replacing the rows of the old one.
 //!
-//! A replay has used offsets too. The two differ in whether the first record with a used offset would change its row.
-//! An offset is "used" if the table already has a row with that topic, partition and offset as its key.
+//! An offset is "used" if the table already has a row with that topic, partition and offset as its key. Replayed
+//! records have used offsets too, but they equal their rows. So the check is whether the first record with a used
+//! offset would change its row.
 
 use std::collections::HashMap;
 
@@ -22,7 +23,8 @@ impl Reuse {
         self.0.retain(|partition, _| !partitions.contains(partition));
     }
 
-    /// Fails if the first operation of a partition whose offset is used would change the existing row.
+    /// Fails if the first operation of a partition whose offset is used would change the existing row. An operation is
+    /// the write of one record, and its `index` is that record's position in `records`.
     pub(super) async fn check(
         &mut self,
         database: &mut dyn Database,
@@ -30,7 +32,7 @@ impl Reuse {
         records: &[&SinkRecord],
         dialect: Dialect,
     ) -> Result<()> {
-        // The next used offset of the partitions in doubt.
+        // For each partition that has not passed the check yet, the next used offset that a query has found.
         let mut used = HashMap::new();
         // The three columns of the key are the topic, the partition and the offset.
         for operation in operations.iter().filter(|operation| operation.key_count == 3) {
@@ -42,26 +44,29 @@ impl Reuse {
                 continue;
             }
 
+            // The partition is new to this task, or its offsets have gone back. An offset below the next used one is
+            // known to be free, and needs no query.
             self.0.remove(partition);
             if used.get(partition).is_some_and(|next| *next > offset) {
                 continue;
             }
 
-            // The name of a topic has no quotes or backslashes.
+            // `names` starts with the key's three columns. A topic's name has no quotes or backslashes, so it needs no
+            // escaping. `rows` ends with the offset's column, to which each query appends its comparison.
             let names = operation.names();
             let table = &operation.table.quoted_name;
             let rows = format!(
                 "FROM {table} WHERE {} = '{}' AND {} = {} AND {}",
                 names[0], partition.topic, names[1], partition.partition, names[2]
             );
-            // This finds the first used offset from here on. Without a primary key on these columns, it is not looked
-            // up.
+            // This finds the first used offset from here on. If these columns are not the table's primary key, no query
+            // is made, and the partition passes.
             let found = match operation.has_primary_key() {
                 true => all_rows(database, &format!("SELECT MIN({}) {rows} >= {offset}", names[2])).await,
                 false => Ok(Vec::new()),
             };
 
-            // The user may lack SELECT.
+            // The user may lack SELECT, which gives `ErrorKind::Failed`. The check then finds no used offset.
             let found =
                 found.or_else(|error| if error.kind == ErrorKind::Failed { Ok(Vec::new()) } else { Err(error) })?;
             match found.iter().flatten().find_map(|cell| cell.to_string().parse::<i64>().ok()) {
@@ -97,6 +102,7 @@ async fn changes(database: &mut dyn Database, operation: &Operation, row: &str, 
         Err(error) if error.kind == ErrorKind::Data => true,
         // A user who may only insert cannot replace a row either.
         Err(error) if error.kind == ErrorKind::Failed && operation.action == Action::Insert => false,
+        // An error needs no rollback, because the caller then drops the connection.
         outcome => outcome?,
     };
     database.execute("ROLLBACK", Vec::new()).await.map(|_| differs)

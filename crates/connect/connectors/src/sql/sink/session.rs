@@ -1,8 +1,9 @@
 //! The SQL sink's connection. It turns records into operations, and finds those that the database rejects.
 //!
-//! A key update arrives as a delete and a create. The sink moves the row instead if the create lacks TOAST values,
-//! which are large values that PostgreSQL omits unless they have changed. In a new read, change capture sends all rows
-//! of a table again, to repair its copies.
+//! Change capture sends an update of a row's key as a delete and a create. If the create lacks TOAST values (large
+//! values that PostgreSQL omits unless they have changed), the sink *moves* the row instead: it updates the key. A
+//! *patch* is an upsert that lacks some columns. In a *new read*, change capture sends all rows of a table again, to
+//! repair its copies.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -36,6 +37,7 @@ pub(super) struct Topics {
 pub(super) struct Session {
     pub database: Box<dyn Database>,
     pub tables: Tables,
+    /// The side tables, in which the sink notes the rows of a new read.
     pub sides: Sides,
 }
 
@@ -132,7 +134,11 @@ impl Session {
     }
 
     /// Turns the records into operations, and creates or alters their tables. Invalid records go to `rejected`.
-    /// Returns the operations, and the positions of skipped records.
+    /// Returns the operations, and the positions of skipped records. Any error that is not a record's fault fails the
+    /// call.
+    ///
+    /// `moves` describes the key updates by positions in `records`. `moves.deletes` maps each create to its deletes,
+    /// and `moves.waiting` lists the deletes whose create has not arrived yet.
     pub(super) async fn prepare(
         &mut self,
         records: &[&SinkRecord],
@@ -149,6 +155,9 @@ impl Session {
         for (index, record) in
             records.iter().enumerate().filter(|(index, _)| moves.waiting.binary_search(index).is_err())
         {
+            // The create of a key update has an empty list of deletes if those are in another partition, so they may
+            // arrive after it. If the keys differ only in case or spaces (`has_similar_keys`), MySQL may treat them as
+            // equal, and the delete of the old key then removes the new row.
             if settings.dialect == Dialect::MySql
                 && !moves.deletes.is_empty()
                 && moves.deletes.get(&index).is_some_and(Vec::is_empty)
@@ -156,7 +165,8 @@ impl Session {
             {
                 let message = "a key changed only in case or spaces, and its delete is in another partition. Unless the \
                     copy's key has a binary collation, that can delete the row; take a snapshot of the source";
-                // The worker shows such a difference until a user dismisses it or a new read repairs the copy.
+                // The worker shows this warning until a user dismisses it. A new read of the source table could clear
+                // it too, but `None` names no such table.
                 settings.warnings.copy_differs(
                     &format!("{} (key update)", record.origin.partition.topic),
                     None,
@@ -165,7 +175,8 @@ impl Session {
             }
 
             let prepared = match Change::of(record, settings) {
-                // This fails if another topic has already been written to a table that is named after its topic.
+                // Two topics must not share a table whose name is derived from the topic, so this fails for the second
+                // one. It takes the topic after the transforms, whereas `record.origin` has the consumed one.
                 Ok(Some(change))
                     if let Err(error) = topics.owners.check(&record.record.topic, &change.table, settings) =>
                 {
@@ -174,8 +185,11 @@ impl Session {
                 Ok(Some(change)) => {
                     let prepared = self.tables.prepare(&mut *self.database, &change, index, settings).await;
                     let topic = &record.origin.partition.topic;
-                    // A table that the sink has just created lacks the topic's earlier records, if all of those
-                    // belonged in it.
+                    // `has_created` is set if the call above has created the table. Such a table lacks the topic's
+                    // earlier records if all of those belonged in it (`is_only_table`). The sink may have written them
+                    // to a table that was dropped since, or retention may have deleted them. The latter is reported
+                    // only for records of change capture (`is_captured`) whose table a new read would replace
+                    // (`is_mirrored`).
                     let is_new = std::mem::take(&mut self.tables.has_created)
                         && settings.naming.is_only_table(record, &change.table);
                     if is_new && topics.written.contains(topic) {
@@ -198,11 +212,13 @@ impl Session {
                     }
                     prepared.map_err(|error| error.context(format_args!("table {}", change.table)))
                 }
+                // The configuration says to skip records of this kind.
                 Ok(None) => {
                     skipped.push(index);
                     continue;
                 }
-                // A table often gets its key after its first rows. The read that follows brings them.
+                // The record has no key, but its source repairs its copies with a new read once the source table gets
+                // one. A table often gets its key after its first rows, so the record is skipped instead of rejected.
                 Err(_) if awaits_key(record, settings) => {
                     let message = format_args!("the sink has skipped rows, because {NO_KEY}");
                     settings.warnings.copy_differs(
@@ -223,7 +239,7 @@ impl Session {
                     if let Some(deletes) = moves.deletes.get(&index) {
                         join_move(&mut create, deletes, &mut operations);
                     } else if create.action == Action::Update && create.columns.len() == create.key_count {
-                        // It changes neither the key nor another column.
+                        // It changes neither the key nor another column, so nothing is lost and it is not in `skipped`.
                         continue;
                     }
                     operations.push(create);
@@ -257,6 +273,7 @@ impl Session {
                 && run.iter().any(|operation| !operation.is_complete && conflicts.of(operation).is_some())
         };
 
+        // After a success, `resolve` drops the waiting changes that the operations have replaced.
         if !needs_values(conflicts, operations) {
             self.run(dialect.begin_write()).await?;
             match self.write_all(&runs, dialect).await {
@@ -272,7 +289,8 @@ impl Session {
         let mut unmatched = Vec::new();
 
         while let Some(original) = pending.pop() {
-            // Only updates and patches can lack values, and each of them is a run of its own.
+            // `complete` adds the TOAST values of the row's waiting change, if there is one. Only updates and patches
+            // can lack values, and each of them is a run of its own.
             let completed = conflicts.complete(&original[0]);
             let run = completed.as_ref().map_or(original, std::slice::from_ref);
             self.run("SAVEPOINT attempt").await?;

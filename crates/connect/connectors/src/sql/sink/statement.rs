@@ -177,12 +177,14 @@ pub(super) async fn apply(database: &mut dyn Database, run: &[Operation], dialec
     outcome.await.map_err(|error| error.context(format_args!("table {}", first.table.quoted_name)))
 }
 
-/// Applies an update or a patch, and returns whether it has found a row. After a key update, it moves the old row to
-/// the new key. A patch that finds no row inserts one.
+/// Applies an update or a patch, and returns whether it has found a row. If the source has changed the key, it moves
+/// the old row to the new key, which keeps the values that the operation lacks. A patch is an upsert, so it inserts the
+/// row if it finds none. It tries the update first, because an insert without some columns could violate NOT NULL even
+/// if the row exists.
 async fn patch(database: &mut dyn Database, operation: &Operation, dialect: Dialect) -> Result<bool> {
     let Operation { parameters, key_count, .. } = operation;
-    // A statement must set at least one column.
-    // So the key's columns are skipped only if there are others.
+    // `skipped` is the number of leading columns that the update does not set. A statement must set at least one, so
+    // the key's columns are skipped only if there are others.
     let skipped = if parameters.len() > *key_count { *key_count } else { 0 };
     // The parameters are the values to set, and then the key for the condition.
     let in_place = [&parameters[skipped..], &parameters[..*key_count]].concat();
@@ -190,10 +192,11 @@ async fn patch(database: &mut dyn Database, operation: &Operation, dialect: Dial
         operation.check_matched(database.execute(&update(operation, skipped, dialect), in_place).await?)?;
     match &operation.old_row {
         OldRow::Key(old) => {
-            // After a restart, the row may have moved already. In a collation that ignores case, both keys can also
-            // name the same row, which must stay.
+            // A row can have the new key already, because records are replayed after a restart. In a collation that
+            // ignores case, both keys can also name the same row.
             if is_found {
-                // The row under the new key is deleted to make way for the move, unless it is also the old row.
+                // The row with the old key is deleted, because moving it would duplicate the new key. `AND NOT` with
+                // the new key keeps a row that both keys name.
                 let mut sql =
                     Sql { text: delete(operation, 1, dialect) + " AND NOT (", dialect, parameters: *key_count };
                 let is_named = true;
@@ -205,7 +208,7 @@ async fn patch(database: &mut dyn Database, operation: &Operation, dialect: Dial
             let moved = database.execute(&update(operation, 0, dialect), [&parameters[..], old].concat()).await?;
             is_found |= operation.check_matched(moved)?;
         }
-        // An insert would lose the values that only the old row has.
+        // The key has changed, but the old one is unknown. An insert would lose the values that only the old row has.
         OldRow::Unknown if !is_found && operation.action == Action::Patch => {
             return Err(Error::data(
                 "a key update lacks an unchanged TOAST value, and its delete is skipped or in another partition; set \

@@ -51,6 +51,7 @@ fn source_of<'a>(members: impl Iterator<Item = (&'a str, &'a str)>) -> Value {
 pub(super) fn refuse(settings: &Settings, subject: &dyn Display, end: &End, reason: &str) {
     let effect = if end.has_key { "may keep rows that the source lacks" } else { "may not have taken its rows" };
     let message = format_args!("the source table was read again, but the copy {effect}, because {reason}");
+    // With `None`, the difference names no source table whose snapshot would repair the copy.
     settings.warnings.copy_differs(&format!("{subject} (read)"), None, message);
 }
 
@@ -58,6 +59,8 @@ impl<'a> Sweep<'a> {
     /// `None` if the sink's table is not meant to equal its source.
     pub(super) fn new(record: &'a SinkRecord, end: &'a End, settings: &'a Settings) -> Option<Sweep<'a>> {
         let source = source_of(end.source.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+        // The table is named after the topic that the transforms have left. Offsets and the differences of a topic use
+        // the original one, in `record.origin`.
         let table = settings.naming.table(&record.record.topic, Some(&source)).ok()?;
         settings.mirrors_source(end.has_key).then_some(Sweep { settings, record, end, table })
     }
@@ -76,6 +79,7 @@ impl<'a> Sweep<'a> {
             let source =
                 source_of([("table", table), ("schema", namespace), ("db", own_db.unwrap_or(namespace))].into_iter());
 
+            // `routers` has the sink's `RegexRouter` transforms, which rename a topic before it names a table.
             let route = |topic: String, (pattern, replacement): &(Pattern, String)| {
                 pattern.replace(&topic, replacement).ok().flatten().unwrap_or(topic)
             };
@@ -146,23 +150,26 @@ impl<'a> Sweep<'a> {
     /// Whether compaction is the only possible cause of missing rows in the read. A later record then replaces each of
     /// them.
     async fn may_lack_rows(&self, host: &dyn TaskHost) -> Result<bool> {
-        // The source's `count` is `exact` if it cannot have dropped rows on their way to the topic. A trimmed topic has
-        // lost its oldest records.
+        // The source's `count` is `exact` if it cannot have dropped rows on their way to the topic. `may_drop_rows`
+        // says that the sink's worker or a transform may drop some. A trimmed topic has lost its oldest records.
         let is_exact = self.end.has_key && self.member("count") == Some("exact") && !self.settings.may_drop_rows;
         let topic = &self.record.origin.partition.topic;
         Ok(is_exact && host.is_compacted(topic).await && !host.is_trimmed(topic).await?)
     }
 
-    /// Runs the sweep's statements, and leaves their transaction open. Returns `None` without a transaction.
-    /// `is_moved` says that someone may have moved the sink's offsets.
+    /// Runs the sweep's statements, and leaves their transaction open. Returns `None`, without a transaction, if the
+    /// table is missing, the read has been swept already, or the sink lacks rows that compaction does not explain.
+    /// `is_moved` says that a tool may have set the sink's offsets, so that the sink may have skipped rows.
     pub(super) async fn begin(
         &self,
         database: &mut dyn Database,
         host: &dyn TaskHost,
         is_moved: bool,
     ) -> Result<Option<Swept>> {
+        // The read's end record has its id, and the number of rows that the source has sent.
         let End { id, rows, .. } = self.end;
         let dialect = self.settings.dialect;
+        // `names` has this read's side table, the log table, and `target`, which identifies the swept table in the log.
         let names = Names::new(&self.table, *id, dialect);
         let [table, side, log] = [&self.table, &names.side, &names.log].map(|name| dialect.table(name));
         let Some(present) = database.table(&self.table).await? else {
@@ -172,24 +179,29 @@ impl<'a> Sweep<'a> {
             return Ok(None);
         };
 
-        // A read without rows has no entry in the log yet. An existing entry keeps its key.
+        // `log` adds the read's entry to the log table unless it exists. Only a read without rows lacks one, and gets
+        // no key columns.
         names.log(database, *id, &[], dialect).await?;
         let entry = format!("target = '{}' AND read_id = {id}", names.target);
         let logged =
             all_rows(database, &format!("SELECT key_columns, end_offset FROM {log} WHERE {entry}")).await?.concat();
+        // `key_columns` is a JSON array of quoted column names. It is empty for a table without a key.
         let key: Vec<String> =
             logged.first().and_then(|cell| serde_json::from_str(cell.as_str()?).ok()).unwrap_or_default();
         let side_columns = database.table(&names.side).await?;
 
-        // After its own restart the sink has dropped the side table already, and a restarted source repeats only a part.
-        let ended_at = logged.get(1).and_then(|cell| cell.to_string().parse::<i64>().ok());
-        let written = Vec::from_iter(side_columns.iter().flatten().skip(OWN_COLUMNS).cloned());
-        // So a read that the log shows as ended is swept again only at the same end record, and only if its side table
+        // The log has an end offset once the read has been swept. The sink's own restart can repeat the end record
+        // after the side table was dropped, and a restarted source sends only a part of the read again, with a later
+        // end record. So such a read is swept again only if the end record is not a later one and its side table
         // remains.
+        let ended_at = logged.get(1).and_then(|cell| cell.to_string().parse::<i64>().ok());
+        // The side table starts with the sink's own columns. The others are those of the read's records.
+        let written = Vec::from_iter(side_columns.iter().flatten().skip(OWN_COLUMNS).cloned());
         if ended_at.is_some_and(|offset| offset < self.record.origin.offset || side_columns.is_none()) {
             return Ok(None);
         }
-        // A read without rows has no side table. `None` means that the count has failed.
+        // `IS_ROW` is 1 for a row of the read, and 0 for a change that was streamed during it. A read without rows has
+        // no side table. `None` means that the count has failed.
         let noted = if side_columns.is_some() {
             count(database, &format!("{side} WHERE {IS_ROW} = 1")).await?
         } else {
@@ -204,6 +216,8 @@ impl<'a> Sweep<'a> {
         }
 
         let written_names = Vec::from_iter(written.iter().map(|column| dialect.quote(&column.name)));
+        // A field whose type has changed is written to a further column, which replaces the old one after the sweep.
+        // The table then lacks a column of the side table.
         let has_replaced_column = written.iter().any(|column| find_column(&present, &column.name).is_none());
         // The counts of corrected and removed rows serve only for the report, and are `None` if they are unknown.
         let (corrected, removed, mut statements) = if ended_at.is_some() && has_replaced_column {
@@ -213,7 +227,8 @@ impl<'a> Sweep<'a> {
             // The read has had no rows, so the source table is empty.
             (Some(0), count(database, &table).await?, vec![format!("DELETE FROM {table}")])
         } else if key.is_empty() {
-            // Without a key, the read's rows replace all rows. State 0 leaves out those that the database has rejected.
+            // Without a key, the read's rows are only in the side table, and replace all rows of the table. `STATE = 0`
+            // leaves out those that the database has rejected.
             let list = written_names.join(", ");
             // Not every type of PostgreSQL has an equality, so its rows are compared as text.
             let texts = if dialect == Dialect::Postgres { format!("ROW({list})::text") } else { list.clone() };
@@ -230,11 +245,11 @@ impl<'a> Sweep<'a> {
             )
         } else {
             // With a key, the read's rows are in the table already, and the rows that the side table lacks are stale.
-            // The index, which is not unique, serves these lookups.
+            // The index, which is not unique (`""`) and has the suffix `k` in its name, serves these lookups.
             create_index(database, &names.side, "", "k", &key.join(", "), dialect).await?;
             let same_key =
                 |other: &str| Vec::from_iter(key.iter().map(|name| format!("s.{name} = {other}.{name}"))).join(" AND ");
-            // A row with a change may have been right until then.
+            // A row that changed during the read does not count as corrected, because it may have been right before.
             let unchanged = format!("NOT EXISTS (SELECT 1 FROM {side} s WHERE {} AND s.{IS_ROW} = 0)", same_key("r"));
             // State 1 marks a row that the table did not have as the read has it.
             let corrected = count(database, &format!("{side} r WHERE r.{STATE} = 1 AND {unchanged}")).await?;
@@ -243,7 +258,7 @@ impl<'a> Sweep<'a> {
         };
 
         statements.insert(0, dialect.begin_write().to_owned());
-        // The end offset in the log shows a repeated end record that this sweep has been committed.
+        // The end offset is committed with the sweep, so a repeated end record finds it as `ended_at`.
         statements.push(format!("UPDATE {log} SET end_offset = {} WHERE {entry}", self.record.origin.offset));
         for sql in statements {
             let failed =
@@ -277,7 +292,8 @@ impl<'a> Sweep<'a> {
     /// Sets the columns to NULL that the source has dropped, renamed or excluded. Other columns may be an application's.
     async fn clear_absent(&self, database: &mut dyn Database, written: &[Column]) -> Result<()> {
         let dialect = self.settings.dialect;
-        // The source lists those columns as a JSON array in the member `absent`.
+        // The source lists those columns as a JSON array in the member `absent`. They are cleared only if the sink may
+        // add columns to the table.
         let names = self.member("absent").filter(|_| self.settings.adds_columns);
         let names: Vec<String> = names.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
         if names.is_empty() {
@@ -286,7 +302,7 @@ impl<'a> Sweep<'a> {
 
         let columns = database.table(&self.table).await?.unwrap_or_default();
         let present = names.iter().filter_map(|name| Some(&columns[find_column(&columns, name)?]));
-        // In MySQL, each nullable column has a default.
+        // Only nullable columns without a default are cleared. In MySQL, each nullable column has a default.
         let is_plain = |column: &&Column| column.nullable && (!column.has_default || dialect == Dialect::MySql);
         // A column can have been added again during the read.
         let is_written = |column: &Column| find_column(written, &column.name).is_some();
@@ -315,6 +331,7 @@ impl<'a> Sweep<'a> {
             // `promote` puts the columns with the new types in place. It returns false if the read has left a field's
             // values in several columns.
             if retype::promote(database, &self.table, columns, dialect).await? {
+                // If the table has an interim index for a new key, that becomes its primary key.
                 evolve::finish_key(database, &self.table, dialect).await?;
             } else {
                 self.request_read(database, "it has had two types for a column").await?;
@@ -324,6 +341,7 @@ impl<'a> Sweep<'a> {
         let names = Names::new(&self.table, id, dialect);
         let entries = format!("{} WHERE target = '{}' AND read_id", dialect.table(&names.log), names.target);
         // The id 0 stands for a read that is due. Negative ids are the types that a user has chosen, and stay.
+        // `available_rows` returns no rows after an error that is not retriable, as when the log does not exist.
         let ids =
             available_rows(database, &format!("SELECT read_id FROM {entries} BETWEEN 0 AND {id}")).await?.concat();
         for earlier in ids.iter().filter_map(|id| id.to_string().parse().ok()) {

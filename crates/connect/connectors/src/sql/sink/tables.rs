@@ -3,6 +3,9 @@
 //! After a migration, change capture sends all rows of a table again in a new read. `Change::part` is the mark with
 //! which a record announces such a read or belongs to one. The tasks share the open reads in a log table, which gives
 //! each table a `Stage`: `Pending` while a read is due or running, `Emptied` after one without rows, and else `Steady`.
+//!
+//! A change has `may_evolve` if it comes from change capture and the sink may alter its table. It has `is_mirrored` if
+//! a new read replaces all rows of its table.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -53,6 +56,7 @@ impl Owners {
             self.topics.clear();
         }
         let owner = &*self.topics.entry(settings.dialect.table_identity(table)).or_insert_with(|| topic.clone());
+        // `separates` is true if the name format means to give that topic a table of its own.
         if owner != topic && settings.naming.separates(owner) && settings.naming.separates(topic) {
             let message = shared_table(owner, topic, table);
             // The record is at fault only if a transform takes its topic from its content.
@@ -79,7 +83,7 @@ pub(super) struct Tables {
     /// [`evolve::follow_key`].
     keys: HashMap<TableName, (Vec<String>, Option<Part>, bool)>,
     logged: HashMap<TableName, Logged>,
-    /// Set when [`Tables::prepare`] has created a table.
+    /// Set when [`Tables::prepare`] has created a table. The session clears it.
     pub has_created: bool,
 }
 
@@ -143,6 +147,7 @@ impl Tables {
         let is_settled =
             |logged: &Logged| logged.stage == Stage::Steady && (logged.has_seen_row || !change.has_whole_row());
         let is_steady = || !is_marked && self.logged.get(&change.table).is_some_and(is_settled);
+        // `evolves_types` needs both `auto.create` and `auto.evolve`, and is false for SQLite.
         if !change.may_evolve || !settings.evolves_types() || is_steady() || !has_valid_name(change, settings) {
             return self.prepare_fields(database, change, index, settings).await;
         }
@@ -177,6 +182,8 @@ impl Tables {
                 if retype::keeps_varbit_key(&columns, field, change) {
                     continue;
                 }
+                // `choice` gives the log's id for a column type that differs from the field's and that a user may have
+                // chosen.
                 let id = retype::choice(&columns, field, settings).filter(|id| !logged.choices.contains(id));
                 let Some(id) = id else { continue };
                 match names.log(database, id, &[field.name], dialect).await {
@@ -188,7 +195,8 @@ impl Tables {
             }
         }
 
-        // Only a table that is meant to equal its source gets the read's end, which removes this entry again.
+        // The entry `DUE_ID` says that a read is announced. Only a table that is meant to equal its source gets the
+        // read's end, which removes this entry again.
         if is_marked && change.is_mirrored {
             names.log(database, DUE_ID, &[], dialect).await?;
         }
@@ -196,7 +204,8 @@ impl Tables {
         Ok(logged)
     }
 
-    /// Like `prepare_fields`, but while a read is pending, a field whose type has changed goes to a further column.
+    /// Like `prepare_fields`, but while a read is pending, a field whose type has changed goes to a further column,
+    /// which is named after the field and the new type.
     ///
     /// Partitions are read in any order, so a record from before a migration can follow those that announce a read.
     async fn prepare_with_types(
@@ -295,6 +304,8 @@ impl Tables {
         bind(table, change, index, settings).map(Some)
     }
 
+    /// `errors.tolerance` can skip a `data` error. After a `failed` one the worker restarts the task, and after a
+    /// `fatal` one only a user does.
     /// Keeps an error from being skipped as a bad record if the next records would meet it too.
     fn blame(&mut self, change: &Change<'_>, error: Error, settings: &Settings) -> Error {
         let lacks_column = error.message.starts_with(NO_COLUMN);
@@ -467,6 +478,7 @@ fn report_rename(columns: &[Column], change: &Change<'_>, settings: &Settings) {
              with --replace",
             field.name
         );
+        // `None` means that the report names no source table whose snapshot would repair the copy.
         settings.warnings.copy_differs(&format!("{} (renamed)", change.table), None, message);
     }
 }
@@ -519,6 +531,7 @@ fn next_alteration(
 
 /// Converts the change's fields to the parameters of their columns, and reports values that a column changes. `index`
 /// is the position of the record in its batch.
+/// The first `change.key_count` fields are the record's key.
 fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Settings) -> Result<Operation> {
     let mut columns = Vec::new();
     let mut parameters = Vec::new();
@@ -532,8 +545,10 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
             return Err(Error::data(format!("two fields would share the column `{name}`")));
         }
 
-        // Without a schema the key is base64, also in a tombstone, and only a bit column gets its digits.
+        // A key of PostgreSQL's type `varbit` is a bit string of variable length, which is converted to binary digits.
+        // Without a schema it arrives as base64, also in a tombstone, and is converted only for a bit column.
         let is_varbit_key = field.is_varbit_key && (field.schema.is_some() || matches!(kind, Kind::Bits(_)));
+        // With `is_event`, a value without a schema is read by Debezium's conventions.
         let converter = Converter { settings, is_event: change.is_event || is_varbit_key, has_rounded: false.into() };
         let parameter = converter.parameter(field.schema, &field.value, kind);
         let parameter = parameter.map_err(|error| error.context(format_args!("column `{name}`")))?;
@@ -542,30 +557,35 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
             return Err(Error::fatal(format!("the column `{name}` {PADDED_KEY}")));
         }
 
-        // An array's parameter is one text, so its limit is checked on the original items. Intervals get the form that
-        // the limit needs only as a parameter.
+        // `limit` is the column's length or precision, and `changes` says whether the database would alter a value to
+        // fit it. An array's parameter is one text, so the limit is checked on the original items, except for
+        // intervals, which have the form that the check needs only as a parameter.
         let limited =
             if matches!(kind, Kind::Array(item) if **item != Kind::Interval) { &*field.value } else { &parameter };
         let exceeds_limit = limit.is_some_and(|limit| limit.changes(limited));
         parameters.push(parameter);
         let warn = |kind, message| settings.warnings.warn(&format!("{}.{name} ({kind})", change.table), message);
-        // Each column is reported only once.
+        // The converter notes when it has dropped digits. Each column is reported only once, as a difference from the
+        // source. The `None` means that the report suggests no snapshot as a remedy.
         if (converter.has_rounded.take() || exceeds_limit) && !table.has_rounded[position].swap(true, Ordering::Relaxed)
         {
             let message = "a value was rounded, truncated or padded to the column's type; use a wider type, or text";
             settings.warnings.copy_differs(&format!("{}.{name} (rounded)", change.table), None, message);
         }
-        // Debezium's bit strings start with their lowest byte, and a binary column stores them in that order.
+        // Debezium's bit strings start with their lowest byte. A binary column, or an SQLite column without a type
+        // (`Any`), stores them in that order, and so shows another number than the source.
         if matches!(kind, Kind::Bytes | Kind::Any) && bits::is_reversed(field.schema, &field.value) {
             warn("reversed", REVERSED_BITS);
         }
 
         // MySQL's upsert matches rows by the table's keys, whatever the record's key is.
         if settings.dialect == Dialect::MySql && change.action != Action::Insert && expected < change.key_count {
-            // A new key has a unique index until its read has ended.
+            // When the source changes its key, the table has only a unique index on the new one until the read has
+            // ended. So a field outside the primary key is no mistake during that time.
             let may_be_new = change.logged.stage != Stage::Steady || (change.may_evolve && change.part.is_some());
             if change.action == Action::Upsert && !table.columns[position].is_key && !may_be_new {
                 warn("key", "the table's primary key lacks this field of the record's key; check that they match");
+            // Other collations ignore trailing spaces, so two different keys would match the same row.
             } else if field.value.as_str().is_some_and(|text| text.ends_with(' ')) {
                 warn("key", "a key ends in a space, which only a NO PAD collation distinguishes");
             }
@@ -573,6 +593,8 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
         columns.push(position);
     }
 
+    // PostgreSQL sends a placeholder for a large (TOAST) value that an update has not changed. Such a field is left
+    // out, and `is_complete` is then false. `SameKey` takes its value from the row with the same key.
     match change.action {
         Action::Insert if columns.is_empty() => Err(Error::data("the value has no fields")),
         action => Ok(Operation {

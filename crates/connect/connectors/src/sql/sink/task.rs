@@ -4,7 +4,11 @@
 //! change that conflicts with another row waits for that row's change. A truncate waits until all partitions have
 //! reached it, and so does the end of a new read, in which change capture has sent all rows of a table again.
 //!
-//! A difference (`copy_differs`) is a warning that stays until a user dismisses it or a new read repairs the copy.
+//! A *move* gives the old row of a key update its new key, which keeps the large values (TOAST) that PostgreSQL omits
+//! from the create. Repeating a move is harmless only while nothing else has touched its two keys.
+//!
+//! A difference (`copy_differs`) is a warning that stays until a user dismisses it or a new read repairs the copy. The
+//! `None` in its calls names no source table for that read.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -111,9 +115,9 @@ impl SinkTask for SqlSinkTask {
     }
 
     async fn put(&mut self, batch: &[SinkRecord]) -> Result<()> {
-        // A task that checks other partitions is called long before `IDLE_MOVE_TIMEOUT`.
-        // An empty batch comes when the time of `wake_after` has passed. Unless that was for such a check, the deletes
-        // have waited long enough.
+        // An empty batch comes when the time of `wake_after` has passed. While records wait for other partitions, that
+        // is the time of their next check, which comes long before `IDLE_MOVE_TIMEOUT`. Otherwise the deletes have
+        // waited long enough.
         let move_timeout = match batch {
             [] if self.is_waiting() => IDLE_MOVE_TIMEOUT,
             [] => Duration::ZERO,
@@ -169,6 +173,7 @@ impl SinkTask for SqlSinkTask {
     }
 
     fn paused(&self) -> Vec<TopicPartition> {
+        // The partitions that are held at a truncate, and those that have reached the limit on waiting conflicts.
         self.truncates.held.keys().cloned().chain(self.conflicts.full_partitions()).collect()
     }
 
@@ -280,14 +285,16 @@ impl SqlSinkTask {
         Ok(())
     }
 
-    /// Writes the records that wait and those of `batch`, in one transaction or several. `later` has the records of the
-    /// batch that are held behind a truncate.
+    /// Writes the waiting deletes and the records of `batch`, in one transaction or several. `later` has the records of
+    /// the batch that are held behind a truncate. `session.commit` commits in the database, and `host.commit` commits
+    /// the consumer's offsets.
     async fn write(&mut self, batch: &[&SinkRecord], later: &[&SinkRecord], move_timeout: Duration) -> Result<()> {
         // An earlier attempt has applied a part of this batch, and may have failed to commit its offsets.
         if !self.applied.is_empty() {
             self.context.host.commit(self.limit_applied()).await?;
         }
 
+        // A record is due unless such an attempt has applied it.
         let is_due = |record: &SinkRecord| {
             self.applied.get(&record.origin.partition).is_none_or(|next| record.origin.offset >= next.offset)
         };
@@ -302,7 +309,10 @@ impl SqlSinkTask {
 
         // The waiting deletes come first in `records`, and keep their times of arrival.
         let arrival = |index: usize| waiting.get(index).map_or_else(Instant::now, |(_, time)| *time);
+        // A delete waits only for a move, which needs a sink that applies deletes and changes existing rows.
         let can_wait = self.settings.deletes == Deletes::Apply && self.settings.action != Action::Insert;
+        // `find` pairs the deletes and creates of key updates. `moves.waiting` has the positions of the deletes whose
+        // create has not arrived.
         let mut moves = moves::find(&records);
         // A delete stops waiting at its timeout, or if a truncate follows it. It is then applied as an ordinary delete.
         moves.waiting.retain(|index| {
@@ -312,15 +322,20 @@ impl SqlSinkTask {
         });
 
         let mut session = self.take_session().await?;
+        // `prepare` turns the records into operations, each with its record's position as `index`. `skipped` has the
+        // positions of the records that the configuration skips, and `rejected` those of invalid ones, with their
+        // errors.
         let mut rejected = Rejected::new();
         let (mut operations, skipped) = session
             .prepare(&records, &moves, &self.settings, &*self.context.host, &mut self.topics, &mut rejected)
             .await?;
-        // The records of a new read are noted in a side table first, so that its end knows which rows to keep.
+        // The records of a new read are first noted in a side table, an extra table of the sink's in the same database.
+        // So the read's end knows which rows to keep.
         if records.iter().any(|record| part_of(record).is_some()) {
             let Session { database, sides, .. } = &mut session;
             Box::pin(sides.note(&mut **database, &mut operations, &records, &self.settings, &mut rejected)).await?;
         }
+        // With `pk.mode=kafka`, this fails if a recreated topic reuses offsets and would overwrite other rows.
         if self.settings.checks_reuse {
             self.reuse.check(&mut *session.database, &operations, &records, self.settings.dialect).await?;
         }
@@ -329,7 +344,8 @@ impl SqlSinkTask {
         let firsts = Vec::from_iter(
             operations.chunk_by(|first, second| topic(first) == topic(second)).map(|of_topic| &of_topic[0]),
         );
-        // A batch can alternate between topics.
+        // A batch can alternate between topics, so `firsts` can repeat one. Each topic's table is checked only once,
+        // for whether someone has replaced it.
         let mut tables = BTreeMap::new();
         for first in &firsts {
             tables.insert(topic(first), &first.table);
@@ -347,20 +363,25 @@ impl SqlSinkTask {
             let has_moves = current.first().is_some_and(moves::is_move);
             // The clone replaces the task's conflicts only if the transaction commits.
             let mut conflicts = self.conflicts.clone();
+            // This begins the transaction and leaves it open. `unmatched` has the positions of the records that found
+            // no row to update.
             let unmatched = session.write(current, &records, &self.settings, &mut conflicts, &mut rejected).await?;
             if has_moves {
                 self.note_moves(current, &records);
             }
 
+            // Plain inserts overwrite nothing, so they need no check that the task still owns its partitions.
             let replaces_rows = self.settings.action != Action::Insert
                 || self.settings.deletes == Deletes::Apply
                 || current.iter().any(|operation| operation.action == Action::Truncate);
             if has_moves || replaces_rows {
-                // The rows are locked now, so this also stops a task that has lost its partitions.
+                // This commits the offsets before this transaction, and fails if the task has lost its partitions. The
+                // rows are locked now, so such a task cannot overwrite what the new owner writes.
                 self.context.host.commit(self.limit(moves.offsets(&records, start))).await?;
             }
 
-            // Without tolerance this fails, and the transaction must not commit rows that a restart writes again.
+            // `reject` fails unless the worker tolerates errors. It precedes the database's commit, because a task that
+            // fails here restarts before this transaction's records, and would write them twice.
             rejected.sort_by_key(|(index, _)| *index);
             for (index, error) in rejected.drain(..rejected.partition_point(|(index, _)| *index < end)) {
                 // Someone may have changed a column's type, so the next batch reads the tables again.
@@ -399,7 +420,7 @@ impl SqlSinkTask {
             start = end;
         }
 
-        // The tables' sizes after the write let the next check notice a loss of rows.
+        // The tables' sizes after the write let the next `identities.check` notice that someone else has removed rows.
         let has_removed =
             operations.iter().any(|operation| matches!(operation.action, Action::Delete | Action::Truncate));
         for (topic, table) in &tables {
@@ -499,6 +520,7 @@ impl SqlSinkTask {
         self.report(&records, &operations, &[], &unmatched);
         self.set_conflicts(conflicts.clone());
 
+        // `vacate` returns the deletes of the outdated rows, each only once.
         let deletes = if has_progressed { Vec::new() } else { conflicts.vacate() };
         if !deletes.is_empty() {
             session.vacate(deletes, &self.settings).await?;
@@ -569,7 +591,8 @@ impl SqlSinkTask {
                             outcome => outcome?,
                         }
                     }
-                    // These steps only commit an offset, which follows below.
+                    // These steps only commit an offset, which follows below. `Announce` marks that the partition waits
+                    // at the truncate, and `Continue` moves past one that has been applied.
                     Step::Announce | Step::Continue => {}
                 }
 
@@ -592,7 +615,8 @@ impl SqlSinkTask {
     /// `has_new_partitions` says that the topic has gained partitions since the end was written.
     async fn end_read(&mut self, record: &SinkRecord, end: &End, has_new_partitions: bool) -> Result<()> {
         let mut session = self.take_session().await?;
-        // There is no sweep for a table that is not meant to equal its source.
+        // A sweep removes the rows that the read lacks. There is none for a table that is not meant to equal its
+        // source.
         let Some(sweep) = Sweep::new(record, end, &self.settings) else {
             self.session = Some(session);
             return Ok(());
@@ -602,6 +626,7 @@ impl SqlSinkTask {
         let database = &mut *session.database;
         let mut result = None;
         // The sweep is refused, with a difference, if the read may not cover all rows that belong in the table.
+        // `request_read` refuses it too, and adds the command for another read.
         if !self.settings.creates_tables {
             sweep.request_read(database, "the sink needs `auto.create=true` for its notes of the rows").await?;
         } else if has_new_partitions {
@@ -614,13 +639,17 @@ impl SqlSinkTask {
                 .await?;
         } else {
             let is_moved = self.topics.moved.contains(&record.origin.partition.topic);
+            // `begin` runs the sweep and leaves its transaction open. `None` means that it has not begun one.
             result = sweep.begin(database, &**host, is_moved).await?;
         }
 
         if let Some(Swept { report: result, is_whole, .. }) = &result {
-            // The rows are locked now, so this also stops a task that has lost its partitions.
+            // Committing the partition's last offset again fails if the task has lost its partitions. The rows are
+            // locked now, so such a task stops before its sweep takes effect.
             host.commit(self.truncates.mark_of(&record.origin.partition)).await?;
             session.commit().await?;
+            // This ends the differences that the sweep has repaired. `is_whole` says that the sink has had all rows of
+            // the read.
             sweep.resolve(*is_whole);
             tracing::info!(table = %sweep.table, %result, "applied a new read of the source");
 
@@ -633,6 +662,7 @@ impl SqlSinkTask {
             self.last_reads.insert(record.origin.partition.topic.to_string(), result.clone());
             host.set_detail("last_reads", self.last_reads.clone().into());
         }
+        // This drops the side tables that hold the notes of this read and of earlier ones.
         sweep.clean_up(&mut *session.database, result.as_ref()).await?;
         self.session = Some(session);
         Ok(())
@@ -663,6 +693,7 @@ impl SqlSinkTask {
                     table, and take a snapshot of its source";
                 settings.warnings.copy_differs(&format!("{} (truncate)", record.origin.partition.topic), None, message);
             }
+            // `awaits_key` is true if the record has no key, and `auto.repair` reads its table again once that has one.
             // With `delete.enabled=true`, a skipped tombstone only repeats the delete event before it, and is not
             // reported.
             if awaits_key(record, settings) {
@@ -675,10 +706,10 @@ impl SqlSinkTask {
         for operation in operations {
             let record = records[operation.index];
             let is_unmatched = unmatched.binary_search(&operation.index).is_ok();
+            // A patch is an update without the large values (TOAST) that PostgreSQL has omitted. If it finds no row, it
+            // inserts one that lacks them, as an incomplete insert does.
             if is_unmatched && operation.action == Action::Update {
                 context.host.skip(record, "no row has its key, and `insert.mode` is `update`");
-            // A patch without a row has inserted one, which lacks the large values (TOAST) that PostgreSQL omits from
-            // an update.
             } else if is_unmatched || operation.action == Action::Insert && !operation.is_complete {
                 let TopicPartition { topic, partition, .. } = &record.origin.partition;
                 let offset = record.origin.offset;

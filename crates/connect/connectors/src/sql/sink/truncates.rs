@@ -46,10 +46,14 @@ pub(super) struct Held {
 /// What a held partition does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
+    /// Commit `WAITING`.
     Announce,
     Wait,
+    /// Delete the rows, and commit `APPLIED`.
     Apply,
+    /// Commit the next offset, because the truncate is applied.
     Continue,
+    /// Commit the next offset, because the truncate has not reached every partition and is written again.
     Skip,
 }
 
@@ -78,14 +82,16 @@ impl Truncates {
         }
     }
 
+    /// Forgets the state of partitions that the task no longer reads.
     pub(super) fn close(&mut self, partitions: &[TopicPartition]) {
         self.held.retain(|partition, _| !partitions.contains(partition));
         self.marks.retain(|partition, _| !partitions.contains(partition));
         self.released.retain(|record| !partitions.contains(&record.origin.partition));
     }
 
-    /// Divides records into those to write now and those to [`hold`](Truncates::hold). It fails at a truncate that cannot
-    /// be ordered. Truncates count only with `truncate.enabled`.
+    /// Divides records into those to write now and those to `hold`. A partition's records are held from its first
+    /// truncate or end of a read on. It fails at a truncate that is not in each partition, because the steps above
+    /// cannot order it with their rows. Truncates count only with `truncate.enabled`. `host` is the worker.
     pub(super) async fn split<'a>(
         &self,
         records: &'a [SinkRecord],
@@ -97,15 +103,19 @@ impl Truncates {
         let mut reached = Vec::new();
 
         for record in records {
+            // `origin` is the record as Kafka has it, and `record.record` is the result of the transforms.
             let partition = &record.origin.partition;
             if self.held.contains_key(partition) || reached.contains(&partition) {
                 later.push(record);
                 continue;
             } else if let Some(end) = end_of(record) {
-                // The end of a read is held like a truncate, or else dropped. `refuse` reports that the read has not
-                // been applied.
+                // The record marks the end of a new read. It is held like a truncate, or else dropped, and then no rows
+                // are removed. `count` is the number of partitions to which the source has written it, from 0 on.
                 let count = copies(&record.record).map_or(1, |(_, count)| count);
+                // `committed` has an item for each partition, and is empty if the worker does not know the topic.
                 let partitions = host.committed(&partition.topic).await?.len().max(1);
+                // A router other than `RegexRouter` may send the rows to tables that the sink cannot derive from the
+                // topic.
                 let obstacle = if settings.has_other_router {
                     Some("a transform routes its records")
                 } else if count > partitions || count <= partition.partition as usize {
@@ -113,6 +123,8 @@ impl Truncates {
                 } else {
                     None
                 };
+                // `end.has_key` says whether the source table has a key. `refuse` warns that the sink's table may
+                // differ from its source.
                 match obstacle {
                     _ if end.has_key && settings.key_mode == KeyMode::None => {
                         let reason = "the source table has a key and the sink has none, so it has added each row again; \
@@ -121,7 +133,7 @@ impl Truncates {
                     }
                     // A table that keeps a history or deleted rows has nothing to remove.
                     _ if !settings.mirrors_source(end.has_key) => {}
-                    // The sink has taken none of its rows.
+                    // With `pk.mode=record_key`, the sink has written none of these rows, because they have no key.
                     _ if !end.has_key && settings.key_mode == KeyMode::RecordKey => {}
                     Some(reason) => refuse(settings, &partition.topic, &end, reason),
                     None => {
@@ -149,6 +161,7 @@ impl Truncates {
                 reached.push(partition);
                 later.push(record);
             } else {
+                // The topic has only this partition, so the truncate is in order with all rows.
                 now.push(record);
             }
         }
@@ -193,8 +206,9 @@ impl Truncates {
         }
     }
 
-    /// Commits that a partition has taken a step, and returns the offset. At the end of a read, the metadata keeps the
-    /// table's `identity`, because the sweeps of other topics look for it.
+    /// Commits that a partition has taken a step, and returns the offset. At the end of a read, the metadata keeps
+    /// `identity`, a text that identifies the table, because the sweeps of other topics look for it. A sweep removes
+    /// the rows that a read lacks.
     pub(super) async fn commit(
         &mut self,
         partition: &TopicPartition,
@@ -230,7 +244,8 @@ impl Truncates {
             .collect()
     }
 
-    /// Keeps offsets before the unwritten records, and keeps their metadata.
+    /// Lowers the offsets to be committed, so that none passes a held or released record, and keeps this module's
+    /// metadata in them.
     pub(super) fn limit(&self, offsets: &mut SinkOffsets) {
         for SinkRecord { origin, .. } in self.held.values().map(|held| &held.records[0]).chain(&self.released) {
             if let Some(next) = offsets.get_mut(&origin.partition).filter(|offset| offset.offset > origin.offset) {

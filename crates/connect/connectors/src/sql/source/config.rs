@@ -19,6 +19,8 @@ const UNSUPPORTED: &[(&str, &[&str])] = &[
     ("jdbc.credentials.provider.class", &["io.confluent.connect.jdbc.util.DefaultJdbcCredentialsProvider"]),
 ];
 
+/// Defines the source's keys, including those of the connection. An alias is an older name of a key. `default_under`
+/// gives a key another default if `connector.class` names that class.
 pub(super) fn keys() -> Vec<Key> {
     let own = vec![
         Key::new("mode", Text, "How new rows are found: bulk, incrementing, timestamp or timestamp+incrementing.")
@@ -73,11 +75,12 @@ pub(super) fn keys() -> Vec<Key> {
     [crate::sql::connection_keys(), own].concat()
 }
 
-/// The keys that are read without a definition.
+/// The keys that are read without a definition. `TABLES_KEY` has the tables of one task.
 pub(super) fn other_keys() -> Vec<&'static str> {
     UNSUPPORTED.iter().map(|(key, _)| *key).chain(["connection.*", super::TABLES_KEY]).collect()
 }
 
+/// The keys that have no effect in this configuration, such as those of a mode that is not selected.
 pub(super) fn ineffective(config: &Config) -> Vec<ConfigError> {
     let mut found = Address::ineffective(config);
     for mode in ["incrementing", "timestamp"].into_iter().filter(|mode| !config.text("mode").contains(mode)) {
@@ -91,6 +94,7 @@ pub(super) fn unsupported(config: &Config) -> Vec<ConfigError> {
     crate::features::unsupported_keys(config, UNSUPPORTED)
 }
 
+/// Which decimal columns become integers or doubles. Each mapping includes those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum NumericMapping {
     None,
@@ -101,7 +105,7 @@ pub(super) enum NumericMapping {
 
 /// The columns that a mode follows.
 pub(super) struct ColumnChoice {
-    /// The key with `default`.
+    /// The configuration key from which `default` was read.
     pub key: &'static str,
     default: Vec<String>,
     by_table: Vec<(Pattern, Vec<String>)>,

@@ -72,6 +72,7 @@ impl Decoder {
 fn mapped(column: &Column, first: &Value, settings: &Settings) -> Kind {
     let mapping = settings.numeric_mapping;
     match (&column.kind, first) {
+        // `Any` is a column of SQLite without a declared type. The number in `Integer` is its width in bits.
         (Kind::Any, Value::Int64(_)) => Kind::Integer(64),
         (Kind::Any, Value::Float64(_)) => Kind::Double,
         (Kind::Any, Value::Bytes(_)) => Kind::Bytes,
@@ -124,6 +125,7 @@ fn change(cell: &Value, declared: &Kind, kind: &Kind) -> Option<&'static str> {
         (Kind::Date | Kind::Timestamp { .. }, Value::String(text)) if text.starts_with("0000-00-00") => {
             "a zero date became null"
         }
+        // `fraction` counts the digits after the point, without trailing zeros.
         (Kind::Time(_) | Kind::Timestamp { .. }, Value::String(text)) if digits::fraction(text) > 3 => {
             "a time lost its microseconds, because Connect's types have milliseconds"
         }
@@ -144,7 +146,7 @@ fn change(cell: &Value, declared: &Kind, kind: &Kind) -> Option<&'static str> {
 }
 
 /// Converts a cell to a Connect value of this kind, or returns `None` if it does not fit. `zone` applies to timestamps
-/// without one.
+/// without one. Whatever its column's type, a cell is null, a string, bytes, an int64 or a float64.
 fn convert(cell: &Value, kind: &Kind, zone: &TimeZone) -> Option<Value> {
     let text = cell.as_str();
     let infinity = || INFINITIES.iter().find(|(name, _)| text == Some(name)).map(|(_, ms)| *ms);
@@ -172,7 +174,9 @@ fn convert(cell: &Value, kind: &Kind, zone: &TimeZone) -> Option<Value> {
             };
             digits.parse::<Decimal>().ok()?.with_scale(scale).ok()?.into()
         }
+        // Text in PostgreSQL's `\x` form is decoded. Any other value gives the bytes of its text.
         (Kind::Bytes, _) => Value::Bytes(text.and_then(hex).unwrap_or_else(|| cell.to_string().into()).into()),
+        // This is MySQL's zero date, which Connect's types cannot represent.
         (Kind::Date | Kind::Timestamp { .. }, Value::String(text)) if text.starts_with("0000-00-00") => Value::Null,
         (Kind::Date, _) => {
             // A date is read as UTC, hence the `true`, so that `zone` cannot move it to another day.
@@ -180,10 +184,12 @@ fn convert(cell: &Value, kind: &Kind, zone: &TimeZone) -> Option<Value> {
             // The clamp turns the infinities into the largest and the smallest date.
             Value::Date(ms.div_euclid(DAY_MS).clamp(i32::MIN.into(), i32::MAX.into()) as i32)
         }
+        // An integer is taken as milliseconds since midnight.
         (Kind::Time(_), _) => Value::Time(cell.as_i64().or_else(|| time_ms(text?))?.try_into().ok()?),
         (Kind::Timestamp { has_zone, .. }, _) => {
             Value::Timestamp(infinity().or_else(|| epoch_ms(cell, *has_zone, zone))?)
         }
+        // All remaining kinds have a string schema.
         (_, Value::String(_)) => cell.clone(),
         _ => cell.to_string().into(),
     })

@@ -15,7 +15,8 @@ pub(super) const PARTITION_KEY: &str = "vltava_oid_of";
 pub(super) struct Identity {
     table: TableName,
     oid: Option<i64>,
-    /// Instead of the OID.
+    /// For a table without an OID: its version, which changes when it is created again but also with harmless DDL, and
+    /// the hashes of its newest rows.
     contents: Option<(Version, Sample)>,
     /// No batch has had the current `contents` yet.
     is_unsent: bool,
@@ -54,8 +55,9 @@ impl Identity {
         Ok(self.oid.replace(oid).is_some_and(|old| old != oid))
     }
 
-    /// The same for a table without an OID, whose rows were read up to `offset`. Call this in the transaction of the
-    /// poll, so that both see one table.
+    /// Whether a table without an OID has been replaced, judged by its rows. It also updates `contents`.
+    /// `query` is the connector's query for the table, and `offset` is the last value of the incrementing column that
+    /// it has read. Call this in the transaction of the poll, so that both see one table.
     pub(super) async fn has_other_rows(
         &mut self,
         query: &Query,
@@ -63,27 +65,28 @@ impl Identity {
         database: &mut dyn Database,
         dialect: Dialect,
     ) -> Result<bool> {
-        // A view can be slow to query.
-        // It has no version, and so is not sampled. A sample has the hashes of the newest rows up to a number.
+        // The version is the table's creation time in MySQL, and the schema's change counter in SQLite. A view has
+        // none, and is not sampled, because it can be slow to query.
         if database.version(&self.table).await?.is_none() {
             return Ok(false);
         }
+        // A sample has the hashes of the newest rows up to a value of the incrementing column, which is unlimited here.
         let sample = Sample::read(database, query, i64::MAX, dialect).await?;
-        // That query has locked the table's definition.
-        // So the version is read again, and is sure to belong to the sample.
+        // That query has locked the table's definition, so a version that is read now belongs to the sample.
         let Some(version) = database.version(&self.table).await? else { return Ok(false) };
         let mut differs = false;
-        // The rows are compared only after DDL, or if the old version was so recent that a new table could have the
-        // same one.
+        // The rows are compared only after DDL, or if the old version `is_recent`: MySQL counts whole seconds, so a
+        // table that replaces a new one can get the same version. `end` is `None` if no row has ever been seen.
         if let Some((old_version, old)) = &self.contents
             && (old_version.is_recent || *old_version != version)
             && let Some(end) = old.newest().max(offset)
         {
-            // Only its first rows can show whether an empty table is another one.
+            // An empty table cannot be judged until it has rows again, so the old `contents` are kept for then.
             if sample.newest().is_none() {
                 return Ok(false);
             }
-            // The comparison ends where the old rows did, so that newer rows do not count.
+            // The comparison ends where the old rows did, so that newer rows do not count. It is another table if at
+            // most half of the rows there match the old sample, which tolerates deletes and some updates.
             differs = old.is_contradicted_by(&Sample::read(database, query, end, dialect).await?);
         }
 
@@ -136,6 +139,7 @@ pub(super) async fn last_generated(
         }
         Dialect::Sqlite => return Ok(None),
     };
+    // There are no rows if the server lacks the function, or the user a privilege.
     let rows = available_rows(database, &sql).await?;
     Ok(match dialect {
         Dialect::MySql => rows.iter().flatten().find_map(|cell| last_auto_increment(cell.as_str()?, &column.name)),

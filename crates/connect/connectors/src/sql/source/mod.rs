@@ -30,6 +30,7 @@ pub(crate) struct SqlSource;
 impl Connector for SqlSource {
     fn description(&self) -> Description {
         let aliases = ["sql-source", "io.aiven.connect.jdbc.JdbcSourceConnector"];
+        // `also_reads` lists the keys that the connector reads without defining them, so that they get no warning.
         Description::new("io.confluent.connect.jdbc.JdbcSourceConnector", &aliases, config::keys())
             .also_reads(&config::other_keys())
     }
@@ -47,17 +48,21 @@ impl Connector for SqlSource {
         if errors.is_empty() { check(context).await.err().into_iter().collect() } else { errors }
     }
 
+    /// Divides the tables among at most `max_tasks` tasks. Each entry has the keys that the worker adds to the
+    /// connector's configuration for one task.
     async fn tasks(&self, context: &ConnectorContext, max_tasks: usize) -> Result<Vec<Properties>> {
         let settings = Settings::new(&context.config)?;
         if settings.query.is_some() {
             // A query is one task, which needs no keys of its own.
             return Ok(vec![Properties::new()]);
         }
+        // These are the tables of the database that the configuration selects.
         let tables = tables::list(&mut *connect(context, Access::Read).await?, &settings).await?;
+        // This fails if two tables would have the same topic.
         tables::check_topics(&tables, &settings)?;
         // Without tables there is still one task, which warns that none matches.
         let count = max_tasks.min(tables.len()).max(1);
-        // The tables are dealt to the tasks in turn.
+        // Task number `first` gets the table at that index, and every `count`th one after it.
         let task = |first| {
             let own: Vec<_> =
                 tables.iter().skip(first).step_by(count).map(|table| (&table.schema, &table.name)).collect();
@@ -109,11 +114,13 @@ async fn check(context: &ConnectorContext) -> Result<(), ConfigError> {
     let mut database = connect(context, Access::Read).await.map_err(connection_error)?;
     if settings.query.is_some() {
         let columns = query::columns_of_query(&mut *database, &settings).await;
+        // The query has no table name, and is built only for its errors.
         return Query::new(None, columns.map_err(|error| ConfigError::new("query", error))?, &settings).map(drop);
     }
     let tables = tables::list(&mut *database, &settings).await.map_err(connection_error)?;
     tables::check_topics(&tables, &settings)?;
     for table in tables {
+        // A table that has been dropped since the listing gives `None`.
         if let Some(columns) = database.table(&table).await.map_err(connection_error)? {
             // The query is built only for its errors.
             Query::new(Some(&table), columns, &settings)?;

@@ -1,4 +1,7 @@
 //! The query for the rows after a position, and positions as offsets.
+//!
+//! The setting `mode` says which columns the source follows to find new rows: an incrementing one, a timestamp, both,
+//! or with `bulk` none. `settings.suffix` is the SQL of `query.suffix`, such as a LIMIT.
 
 use connect_api::{ConfigError, Error, Result, SourceOffset, Value};
 use jiff::Timestamp;
@@ -63,15 +66,17 @@ pub(super) async fn describe_select(database: &mut dyn Database, sql: &str) -> R
 pub(super) struct Query {
     pub columns: Vec<Column>,
     from: String,
-    /// The position of the incrementing column.
+    /// The index of the incrementing column.
     number: Option<usize>,
-    /// It is selected after the columns.
+    /// A row's time, which is selected as a further cell after the columns.
     time: Option<TimeExpression>,
 }
 
 struct TimeExpression {
     sql: String,
+    /// Whether the value is an absolute time. Otherwise it is a local time in `settings.zone`.
     has_zone: bool,
+    /// The number of digits after the seconds.
     digits: u8,
 }
 
@@ -94,7 +99,8 @@ impl Query {
     }
 
     /// The SQL for the rows after `position` and before `horizon`, in order.
-    /// The horizon is the time before which no more rows should appear. Only the timestamp modes use it.
+    /// The horizon is the database's time minus `timestamp.delay.interval.ms`, so that all earlier rows should have
+    /// been committed. Only the timestamp modes use it.
     pub(super) fn sql(&self, position: Position, horizon: Timestamp, settings: &Settings) -> String {
         let quote = |column: &Column| settings.dialect.quote(&column.name);
         let number = self.number.map(|index| quote(&self.columns[index]));
@@ -114,9 +120,9 @@ impl Query {
             (None, None) => order.first().map_or("1 = 1".to_owned(), |column| format!("{column} IS NOT NULL")),
         };
 
+        // The row's time is selected as a further cell, which `take_position` removes.
         let aliased_time = time.map(|time| format!("{time} AS vltava_position"));
-        // MySQL prints a FLOAT with only six digits.
-        // The multiplication makes it a DOUBLE, which has all digits.
+        // MySQL prints a FLOAT with only six digits. The multiplication makes it a DOUBLE, which has all digits.
         let exact = |column: &Column| match (settings.dialect, &column.kind) {
             (Dialect::MySql, Kind::Float) => format!("{0} * 1e0 AS {0}", quote(column)),
             _ => quote(column),
@@ -126,14 +132,14 @@ impl Query {
         format!("SELECT {} FROM {} WHERE {condition} {order} {}", selected.join(", "), self.from, settings.suffix)
     }
 
-    /// The incrementing column and the SQL for its end, if the mode follows only that.
+    /// The incrementing column and the SQL for its largest value, if the mode follows only that column.
     pub(super) fn largest_number(&self, settings: &Settings) -> Option<(&Column, String)> {
         let column = &self.columns[self.number.filter(|_| self.time.is_none())?];
         Some((column, format!("SELECT MAX({}) FROM {}", settings.dialect.quote(&column.name), self.from)))
     }
 
-    /// The SQL for the numbers and these expressions of the last rows up to `end`, if the mode has an incrementing
-    /// column.
+    /// The SQL for the last `count` rows whose incrementing number is at most `end`. It selects that number and the
+    /// expressions in `cells`. `None` if the mode has no incrementing column.
     pub(super) fn newest_rows(&self, cells: &[String], end: i64, count: usize, dialect: Dialect) -> Option<String> {
         let number = dialect.quote(&self.columns[self.number?].name);
         let cells = cells.join(", ");
@@ -210,7 +216,7 @@ impl Chooser<'_> {
         ConfigError::new(choice.key, format!("{subject} {problem}"))
     }
 
-    /// The positions of the columns that the configuration names for this table, if any.
+    /// The indexes of the columns that the configuration names for this table, if any.
     fn named(&self, choice: &ColumnChoice) -> Result<Vec<usize>, ConfigError> {
         let find = |name: &String| {
             find_column(self.columns, name).ok_or_else(|| self.error(choice, format!("has no column `{name}`")))
@@ -228,12 +234,13 @@ impl Chooser<'_> {
         Ok(found)
     }
 
-    /// The position of the incrementing column. The default is the primary key.
+    /// The index of the incrementing column. The default is the primary key.
     fn incrementing(&self, choice: &ColumnChoice) -> Result<usize, ConfigError> {
         let mut found = self.named(choice)?;
         if found.is_empty() {
             found.extend((0..self.columns.len()).filter(|index| self.columns[*index].is_key));
         }
+        // `Kind::Any` is a column of SQLite without a declared type.
         match found[..] {
             [index] if matches!(self.columns[index].kind, Kind::Integer(_) | Kind::Decimal(_) | Kind::Any) => Ok(index),
             _ => Err(self.error(choice, "needs one integer column for this mode; name it in this key")),

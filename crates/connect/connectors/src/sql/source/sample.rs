@@ -1,4 +1,7 @@
-//! The newest rows of a table as hashes. After DDL, they show whether a table without an OID is still the same one.
+//! The newest rows of a table as hashes. After DDL, they show whether a table is still the same one or was replaced, if
+//! the database has no id for tables such as PostgreSQL's OID.
+//!
+//! A row's *number* is its value in the incrementing column, by which the source finds new rows.
 
 use connect_api::Result;
 use md5::{Digest, Md5};
@@ -27,8 +30,8 @@ fn hash(text: &str) -> u16 {
 }
 
 impl Sample {
-    /// Reads the newest rows whose number is at most `end`.
-    /// The sample is empty if the mode has no incrementing column.
+    /// Reads the newest rows of the source's `query` whose number is at most `end`. The sample is empty if the
+    /// connector's `mode` uses no incrementing column.
     pub(super) async fn read(database: &mut dyn Database, query: &Query, end: i64, dialect: Dialect) -> Result<Sample> {
         let columns = &query.columns[..query.columns.len().min(MAX_COLUMNS)];
         // As hex, the cells of every type arrive as text.
@@ -37,7 +40,9 @@ impl Sample {
         let Some(sql) = query.newest_rows(&Vec::from_iter(cells), end, MAX_ROWS, dialect) else {
             return Ok(Sample::default());
         };
+        // This gives no rows instead of an error if the server lacks a function, or the user a privilege.
         let rows = available_rows(database, &sql).await?;
+        // `newest_rows` selects the number before the cells. A null cell gets the hash of the empty text.
         let rows = rows.iter().filter_map(|row| {
             let (number, cells) = row.split_first()?;
             Some((decode::integer(number)?, cells.iter().map(|cell| hash(cell.as_str().unwrap_or_default())).collect()))
@@ -59,7 +64,8 @@ impl Sample {
         self.rows.first().map(|row| row.0)
     }
 
-    /// Whether `later`, which ends where this sample does, has other rows. It tolerates deletes and a single update.
+    /// Whether `later`, which ends where this sample does, has other rows. It tolerates some deletes, and updates of
+    /// fewer than half of the rows.
     pub(super) fn is_contradicted_by(&self, later: &Sample) -> bool {
         // The rows before a full sample are unknown.
         let start = self.rows.get(MAX_ROWS - 1).map_or(i64::MIN, |row| row.0);
@@ -70,7 +76,8 @@ impl Sample {
             later.columns.iter().zip(cells).all(|(column, cell)| own_cell(column).is_none_or(|own| own == cell))
         };
         let compared = later.rows.iter().filter(|row| row.0 >= start);
-        // It is another table if at most half of the compared rows are known.
+        // It is another table if at most half of the compared rows are known, which includes the case that all of
+        // `later` precedes this sample.
         !later.rows.is_empty() && compared.clone().filter(is_known).count() * 2 <= compared.count()
     }
 }

@@ -10,26 +10,29 @@ use crate::sql::database::{Database, TableName, all_rows};
 use crate::sql::dialect::Dialect;
 
 pub(super) struct TableFilter {
+    /// The accepted kinds of table, such as `TABLE` or `VIEW`.
     types: Vec<String>,
     schemas: Option<Pattern>,
     /// Without any, all tables are included.
     included: Vec<Pattern>,
-    /// The key and the text of each of them.
+    /// The configuration key and the text of each pattern in `included`, in the same order.
     entries: Vec<(&'static str, String)>,
     excluded: Vec<Pattern>,
 }
 
 impl TableFilter {
-    /// Compiles the keys that select tables.
+    /// Compiles the keys that select tables. `address` is the parsed connection URL.
     pub(super) fn new(config: &Config, address: &Address) -> Result<TableFilter, ConfigError> {
         let compile = |key: &str, regex: String| Pattern::new(&regex).map_err(|why| ConfigError::new(key, why));
-        // The older lists have plain names, which may be quoted, and the newer ones regular expressions.
+        // `table.whitelist` and `table.blacklist` have plain names, which may be quoted. `table.include.list` and
+        // `table.exclude.list` have regular expressions.
         let patterns = |names_key, patterns_key| -> Result<Vec<Pattern>, ConfigError> {
             let unquoted = config.list(names_key).into_iter().map(|name| name.replace(['"', '`'], ""));
             let names = unquoted.map(|name| compile(names_key, name.chars().map(literal).collect()));
             names.chain(config.patterns(patterns_key)?.into_iter().map(Ok)).collect()
         };
 
+        // MySQL's databases take the place of schemas, and JDBC calls them catalogs.
         let key = if address.dialect == Dialect::MySql { "catalog.pattern" } else { "schema.pattern" };
         // These are the wildcards of SQL's LIKE.
         let wildcard = |letter| match letter {
@@ -91,7 +94,8 @@ pub(super) async fn list(database: &mut dyn Database, settings: &Settings) -> Re
     Ok(tables)
 }
 
-/// Warns of each name or pattern that selects no table. The tasks restart when the tables change.
+/// Warns of each name or pattern that selects no table. The tasks restart when the tables change, so a check at their
+/// start is enough.
 pub(super) async fn report_unmatched(database: &mut dyn Database, settings: &Settings) -> Result<()> {
     let tables = if settings.tables.included.is_empty() { Vec::new() } else { list(database, settings).await? };
     for (pattern, (key, entry)) in settings.tables.included.iter().zip(&settings.tables.entries) {

@@ -4,7 +4,8 @@
 //! does not depend on the size of a table. After a long wait, it closes its connection, which releases the table.
 //!
 //! A position is the timestamp and the incrementing number of a row, as far as the mode follows them. A table's
-//! identity shows whether it has been created again, in which case its new rows may be below the stored position.
+//! identity shows whether it has been created again, in which case its new rows may be below the stored position. In
+//! PostgreSQL, the identity is the table's object id (OID).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +47,7 @@ impl SourceTask for SqlSourceTask {
     async fn poll(&mut self) -> Result<SourceBatch> {
         tokio::select! {
             batch = self.batches.recv() => batch.unwrap_or_else(|| Err(Error::failed("the reader has stopped"))),
+            // The worker wants `poll` to return, so it gets an empty batch.
             () = self.host.interrupted() => Ok(SourceBatch::default()),
         }
     }
@@ -122,6 +124,7 @@ async fn read_until_error(
         for stream in streams.iter_mut() {
             let subject = stream.table.as_ref().map_or_else(|| "the query".to_owned(), ToString::to_string);
             let outcome = loop {
+                // The read records its progress in `watch`, and whether it is waiting for the worker.
                 let watch = Watch::default();
                 // The read continues until it ends, or until the worker has taken no batch for some seconds, as when
                 // the task is paused.
@@ -212,7 +215,8 @@ impl Stream {
         })
     }
 
-    /// Sends the rows that are new. A table that was dropped has none.
+    /// Runs one query, and sends the rows that are new. A table that was dropped has none. Through `watch`, the caller
+    /// notices that the worker takes no batches while the query is open, and then cancels the read.
     async fn read(
         &mut self,
         database: &mut dyn Database,
@@ -224,6 +228,7 @@ impl Stream {
             Some(table) => database.table(table).await?,
             None => Some(query::columns_of_query(database, settings).await?),
         };
+        // The first argument says whether the table exists. A recreation is only reported, and the position stays.
         if let Some(identity) = &mut self.identity
             && identity.has_changed(columns.is_some(), database, settings.dialect).await?
         {
@@ -235,16 +240,18 @@ impl Stream {
         // A decoder is valid only for the columns that it was made for.
         self.decoder.take_if(|decoder| decoder.columns != query.columns);
         let sql = query.sql(self.position, horizon(database, settings).await?, settings);
-        // The suffix is the user's SQL, so the whole statement is checked to be a single SELECT.
+        // The suffix (`query.suffix`) is the user's SQL, so the whole statement is checked to be a single SELECT.
         if !settings.suffix.is_empty() {
             query::describe_select(database, &sql).await?;
         }
 
         database.execute(settings.dialect.begin_read(), Vec::new()).await?;
+        // `has_other_rows` detects the replacement of a table without an OID. It must run in the query's transaction,
+        // so that both see the same table.
         if let Some(identity) = &mut self.identity
             && identity.has_other_rows(&query, self.position.number, database, settings.dialect).await?
         {
-            // A reset after a false alarm would send every row twice.
+            // This may be a false alarm, after which a reset of the offsets would send every row twice.
             let cause = "the newest rows have changed since DDL ran. If they were only updated or deleted, dismiss \
                          this. If the table was created again,";
             self.report_recreation(cause, settings);
@@ -257,7 +264,9 @@ impl Stream {
         // The transaction has only read, so this merely ends it.
         database.execute("ROLLBACK", Vec::new()).await?;
 
-        // Only now is it known that the last timestamp has no more rows. The table is released, so this may take long.
+        // The last batch carries the position of its last row, which is safe only once no more rows can have that
+        // timestamp. The send may wait long for the worker, but no query is open, so `set_finished` keeps the caller
+        // from cancelling it. `set_sending` clears that state.
         watch.set_finished();
         self.send(last_records, position, batches).await?;
         self.would_repeat = false;
@@ -281,7 +290,7 @@ impl Stream {
             "{cause} its rows up to the offset {last} are not read. To read them, stop the connector and reset its \
              offsets"
         );
-        // The worker shows this warning until a user dismisses it.
+        // The worker shows this warning until a user dismisses it. `None` means that no snapshot can repair it.
         settings.warnings.copy_differs(&format!("{table} (recreated)"), None, message);
     }
 
@@ -327,6 +336,7 @@ impl Stream {
 
         while let Some(mut row) = rows.recv().await {
             watch.note_progress();
+            // This also removes the cell that was selected only for the position.
             let position = query.take_position(&mut row, settings)?;
             // Several rows can share a timestamp. A position is complete only when a row with another one has arrived.
             if position != last {
@@ -387,6 +397,7 @@ async fn horizon(database: &mut dyn Database, settings: &Settings) -> Result<Tim
         return Ok(Timestamp::MAX);
     }
     let rows = all_rows(database, settings.dialect.horizon()).await?;
+    // With this flag, a time without an offset is read as UTC.
     let has_zone = true;
     let now = rows.iter().flatten().next().and_then(|cell| decode::timestamp(cell, has_zone, &settings.zone));
     now.and_then(|now| now.checked_sub(settings.delay).ok())

@@ -11,7 +11,7 @@ const SILENT_TICKS: u32 = 15;
 /// The ticks for which a query may hold its table while the worker takes no batch.
 const BLOCKED_TICKS: u32 = 5;
 
-/// What the reader does. It sets the flags, and [`Watch::until_blocked`] samples them.
+/// The state of the reader, which runs a table's query. It sets the flags, and `until_blocked` samples them.
 #[derive(Default)]
 pub(super) struct Watch {
     has_progressed: AtomicBool,
@@ -36,15 +36,18 @@ impl Watch {
         self.is_finished.store(true, Ordering::Relaxed);
     }
 
-    /// Runs beside the reading of `subject`, and reports a silent database. It returns if the worker holds the query up.
+    /// Runs beside the reading of `subject`, a table's name or "the query", and reports a silent database. It returns
+    /// if the worker has taken no batch for `BLOCKED_TICKS` while the query is open, as when the task is paused. The
+    /// caller then closes the connection, because the query's lock would block DDL on the table.
     pub(super) async fn until_blocked(&self, subject: &str, warnings: &Warnings) {
-        // While this keeps failing, the worker reports it in the task's status.
+        // The task's status shows this operation as failing from a call of `failed` until the next `succeeded`.
         let mut stall = warnings.retrying("read from the database");
         // The consecutive ticks without progress.
         let mut ticks = 0;
         loop {
             tokio::time::sleep(TICK).await;
             let has_progressed = self.has_progressed.swap(false, Ordering::Relaxed);
+            // A reader that has finished its query holds no lock and waits for no database, so its wait does not count.
             ticks = if has_progressed || self.is_finished.load(Ordering::Relaxed) { 0 } else { ticks + 1 };
             match self.is_sending.load(Ordering::Relaxed) {
                 true if ticks >= BLOCKED_TICKS => return,

@@ -34,12 +34,16 @@ const IMPLIED_TYPES: [(&str, &[&str]); 4] = [
     ("string", &["minLength", "maxLength", "pattern", "format"]),
 ];
 
-/// Keywords with a subschema that is validated but not compared.
+/// Keywords with a subschema that is validated, but ignored when schemas are compared for compatibility.
 const UNCOMPARED: [&str; 4] = ["contains", "propertyNames", "unevaluatedProperties", "unevaluatedItems"];
 
 impl Model {
-    /// Builds the model of document 0, which is the schema itself. The other documents are its references.
-    /// With `follows_dynamic`, a dynamic reference counts as all of its possible targets. That model is not compared.
+    /// Builds the model of document 0, which is the schema itself. The other documents are its references. The model
+    /// has a *shape*, the parsed constraints, for each subschema that the root reaches. An `Id` is an index in
+    /// `shapes`.
+    ///
+    /// With `follows_dynamic`, a `$dynamicRef` or `$recursiveRef` counts as a reference to all of its possible targets,
+    /// and otherwise it is ignored. A model that follows them only serves to reject cycles through such references.
     pub(in crate::json) fn build(documents: &Documents<'_>, follows_dynamic: bool) -> Built<Self> {
         // The first shape, with the id `ANY`, is the schema `true`.
         let model = Self {
@@ -67,7 +71,9 @@ impl Model {
             next += 1;
         }
 
-        // Measuring also rejects cycles and excessive nesting, so that later code can recurse safely.
+        // Measuring also rejects cycles and excessive nesting, so that later code can recurse safely. Several
+        // subschemas can apply to one JSON value, through `$ref` and keywords such as `allOf`. The model's `height` is
+        // the longest chain of these, and its `width` their highest number.
         let Builder { mut model, subschemas, .. } = builder;
         let mut extents = vec![Extent::Unknown; model.shapes.len()];
         for (id, at) in subschemas {
@@ -239,6 +245,7 @@ impl<'a> Builder<'a> {
     /// Appends the parts for the keywords that apply to values of any type.
     fn untyped_parts(&mut self, at: Location<'a>, parts: &mut Vec<Shape>) -> Built<()> {
         if let Some(values) = at.get("enum") {
+            // Each value is kept as its comparable text and as an excerpt for messages, here and for `const`.
             let values = self.list(values, "enum")?.iter().map(|value| (comparable(value), value.excerpt()));
             parts.push(Shape::Enum(Box::new(values.collect())));
         }

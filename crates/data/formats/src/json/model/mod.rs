@@ -62,7 +62,7 @@ pub(crate) enum Shape {
     },
     Array(Box<Array>),
     Object(Box<Object>),
-    /// Each value's comparable text, and its text for messages.
+    /// Each value's comparable text, which is the same for equal JSON values, and its text for messages.
     Enum(Box<IndexMap<String, String>>),
     /// The comparable text, and the text for messages.
     Const(String, String),
@@ -118,7 +118,7 @@ pub(crate) struct Object {
 }
 
 impl Shape {
-    /// The shape in a word or two.
+    /// The shape's name in the messages about incompatible schemas. Shapes with the same label are of the same kind.
     pub fn label(&self) -> &'static str {
         match self {
             Self::Any => "any value",

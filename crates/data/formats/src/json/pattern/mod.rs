@@ -213,27 +213,32 @@ impl<'a> Parser<'a> {
         digits.parse().ok().filter(|number| *number <= self.all_groups.count)
     }
 
-    /// Translates a group from its opening parenthesis to its closing one.
+    /// Translates a group from its opening parenthesis to its closing one. `depth` counts it and the enclosing groups.
     fn group(&mut self, depth: usize) -> Parsed<Translated> {
         if depth > MAX_NESTING {
             return Err("the groups nest too deeply");
         }
         let was_dot_all = self.is_dot_all;
         let open_groups = self.open_groups.len();
+        // These groups do not capture, and the engine spells them alike: a plain one, an atomic one, and the four
+        // lookarounds.
         let known = ["(?:", "(?>", "(?=", "(?!", "(?<=", "(?<!"].into_iter().find(|open| self.take(open));
-        // Any other group captures. Its name is dropped, because references are translated to numbers.
+        // A group with flags, such as `(?i:`, does not capture either. Any other does. Its name is dropped, because
+        // references are translated to numbers.
         let open = known.map(str::to_owned).or_else(|| self.flags(":")).unwrap_or_else(|| {
             self.groups.count += 1;
             self.open_groups.push(self.groups.count);
             match self.group_name("(?<").or_else(|| self.group_name("(?P<")) {
                 Some(name) => _ = self.groups.by_name.insert(name, self.groups.count),
+                // After an unknown `(?`, the `?` fails as a quantifier with nothing to repeat.
                 None => _ = self.take("("),
             }
             "(".to_owned()
         });
 
         let inner = self.disjunction(depth)?;
-        // Flags that were set within the group end with it.
+        // Flags that were set within the group end with it. A capture group is closed now, so later references can
+        // match it.
         self.is_dot_all = was_dot_all;
         self.open_groups.truncate(open_groups);
 

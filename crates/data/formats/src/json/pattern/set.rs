@@ -1,4 +1,6 @@
 //! The parts of a pattern that match one character: literals, escapes, classes and the dot.
+//!
+//! Patterns have the syntax of ECMA-262 with its Annex B. The *engine* is `fancy-regex`, for which they are translated.
 
 use std::ops::RangeInclusive;
 
@@ -93,6 +95,7 @@ impl Set {
                 format!("[{}{}{}]", if self.is_negated { "^" } else { "" }, ranges.concat(), self.classes)
             }
         };
+        // `consumes` says that it can match more than the empty string.
         Translated { text, bytes: bytes.max(RANGE_BYTES), consumes: true }
     }
 }
@@ -111,14 +114,17 @@ impl Parser<'_> {
             return Ok(set);
         }
         let is_low = |set: &Set| !set.ranges.is_empty() && set.is_within(&LOW_SURROGATES);
+        // `attempt` consumes nothing unless its closure returns `Some`.
         match self.attempt(|parser| parser.unpaired_set().ok().filter(is_low)) {
             Some(lows) => set.followed_by(&lows).ok_or(r"two classes form too many surrogate pairs; use \u{…}"),
             None => Ok(set),
         }
     }
 
-    /// Consumes a dot, a class in brackets, a literal or an escape.
+    /// Consumes a dot, a class in brackets, a literal or an escape. Unlike `set`, it does not pair high surrogates with
+    /// a set of low ones that follows.
     fn unpaired_set(&mut self) -> Parsed<Set> {
+        // `take` consumes the text if it is next, and returns whether it was.
         if self.take(".") {
             // Without the flag `s`, the dot excludes the line terminators.
             let ranges = if self.is_dot_all { Vec::new() } else { vec![(0xa, 0xa), (0xd, 0xd), (0x2028, 0x2029)] };
@@ -141,6 +147,7 @@ impl Parser<'_> {
             }
             // A range that starts at a lone surrogate also ends at one, so its end does not absorb the next escape.
             let last = self.member(is_in_class, !first.is_within(&SURROGATES))?;
+            // A member is either one character, which is one range, or an escape such as `\w`, which has no range.
             match (first.ranges.first(), last.ranges.first()) {
                 (Some(first), Some(last)) if first > last => return Err("a range in a class is out of order"),
                 (Some(first), Some(last)) => set.ranges.push((first.0, last.0)),

@@ -74,7 +74,8 @@ impl Provider {
         send(self.token_request(&[("grant_type", "refresh_token"), ("refresh_token", refresh_token)])).await
     }
 
-    /// A request to the token endpoint with these fields and the client's credentials. A public client has no secret.
+    /// A request to the token endpoint with these fields and the console's credentials as an OAuth client. Without a
+    /// configured secret the console is a public client, which sends only its id.
     fn token_request(&self, fields: &[(&str, &str)]) -> RequestBuilder {
         let mut request = self.http.post(self.endpoints.token.clone());
         let mut form = form_urlencoded::Serializer::new(String::new());
@@ -100,6 +101,7 @@ impl Provider {
 
 /// Sends a token request. An outage or an unusable response has the status 503, and a rejection has 403.
 async fn send(request: RequestBuilder) -> Result<Tokens, Error> {
+    // `unusable` makes the error with the status 503.
     let mut response = request.send().await.map_err(http_client::Error::from).map_err(unusable)?;
     // An outage is no rejection, whatever its body says.
     if matches!(response.status().as_u16(), 429 | 500..) {

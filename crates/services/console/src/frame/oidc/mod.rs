@@ -56,10 +56,12 @@ type Discovered = Result<Arc<Provider>, Error>;
 #[derive(Default)]
 struct Discovery(tokio::sync::Mutex<Option<(Discovered, Duration)>>);
 
-/// The identity provider, from a cached discovery. A failure is cached too, for a shorter time.
+/// The identity provider, from a cached OIDC discovery. A failure is cached too, for a shorter time.
 async fn provider(visit: &Visit) -> Discovered {
     let shared = &visit.shared;
     let settings = shared.config.oidc.as_ref().ok_or_else(|| Error::not_found("Single sign-on is not configured."))?;
+    // `state` has one value of each type for the whole console. The lock is held during the discovery, so concurrent
+    // requests wait for its result.
     let discovery = shared.state.get::<Discovery>();
     let mut last = discovery.0.lock().await;
     if let Some((found, _)) = last.as_ref().filter(|(_, expiry)| shared.clock.monotonic() < *expiry) {
@@ -110,6 +112,7 @@ pub(super) async fn finish(visit: &Visit) -> Outcome {
     shared.attempts.succeed(visit.address, &attempt);
     let page = Continue { head: Head::new(visit, "Logged in"), location: visit.location(&pending.next) };
     let mut response = Html(page.render()?).into_response();
+    // An empty value removes the cookie.
     visit.set_cookie(&mut response, SIGN_ON_COOKIE, "");
     visit.set_cookie(&mut response, SESSION_COOKIE, &id);
     Ok(response)
@@ -142,6 +145,7 @@ fn pending(visit: &Visit, settings: &Settings) -> Result<Pending, Error> {
 async fn open_session(visit: &Visit, provider: Arc<Provider>, pending: &Pending) -> Result<String, Error> {
     let shared = &visit.shared;
     let tokens = provider.exchange_code(visit.query("code"), &pending.verifier).await?;
+    // `check` validates the ID token and its nonce.
     provider.check(&tokens, &pending.nonce, shared.clock.now_ms()).await?;
     let user = provider.user(&tokens, &shared.config.client, shared.clock.now_ms()).await?;
     tracing::info!(user = ?user.name, client = %visit.address, "a user logged in to the console");

@@ -26,6 +26,7 @@ pub(super) struct Provider {
 impl Provider {
     /// Reads the issuer's discovery document, which names its endpoints and the URL of its keys.
     pub(super) async fn discover(settings: &Settings) -> Result<Provider, Error> {
+        // `trust` has the `ssl.truststore.*` keys. Without a trust store, the system's CAs are trusted.
         let tls = settings
             .issuer
             .starts_with("https:")
@@ -34,9 +35,11 @@ impl Provider {
         let http = http_client::Builder::new(tls).timeout(TIMEOUT).build().map_err(unusable)?;
         let url = format!("{}/.well-known/openid-configuration", settings.issuer.trim_end_matches('/'));
         let metadata: Value = serde_json::from_slice(&get(&http, &url).await.map_err(unusable)?).map_err(unusable)?;
+        // OpenID Connect Discovery requires that the document names the issuer from which it was fetched.
         if metadata["issuer"] != settings.issuer {
             return Err(unusable(format!("its issuer is {}, which differs from oidc.issuer.url", metadata["issuer"])));
         }
+        // `secure_url` accepts https, and plain http only for a loopback host.
         let endpoint = |name: &str| {
             metadata[name]
                 .as_str()
@@ -44,7 +47,8 @@ impl Provider {
                 .ok_or_else(|| unusable(format!("its {name} is not an https URL")))
         };
         let methods = metadata["token_endpoint_auth_methods_supported"].as_array();
-        // Without the list, the specification's default is `client_secret_basic`.
+        // With `client_secret_basic`, the client's secret goes into the Authorization header, and otherwise into the
+        // form. It is the specification's default if the list is absent.
         let takes_basic = methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"));
         let endpoints = Endpoints {
             authorization: endpoint("authorization_endpoint")?,
@@ -90,6 +94,7 @@ impl Provider {
                 "The token has expired or is not a JWT. For opaque access tokens, set vltava.console.oidc.token=id.",
             )
         })?;
+        // `verify` connects to the cluster as the user, and gives `None` if the token is rejected.
         login::verify(user).await?.ok_or_else(|| {
             Error::forbidden("The cluster did not accept the token. Check the brokers' sasl.oauthbearer.expected.audience and issuer.")
         })

@@ -19,12 +19,15 @@ pub(crate) struct Settings {
     pub(super) scopes: Vec<String>,
     /// Whether the brokers get the ID token instead of the access token.
     pub(super) uses_id_token: bool,
+    /// The `ssl.truststore.*` keys for connections to the identity provider.
     pub(super) trust: Properties,
 }
 
 impl Settings {
-    /// `None` if no `oidc.` key is set.
+    /// Reads the OpenID Connect settings from the console's configuration. `None` if no `oidc.` key is set. An empty
+    /// value counts as not set.
     pub(crate) fn read(keys: &Properties) -> Result<Option<Settings>, ConfigError> {
+        // `KEYS` is the table of all keys of the console.
         if KEYS.names().filter(|key| key.starts_with("oidc.")).all(|key| get(keys, key).is_none()) {
             return Ok(None);
         }
@@ -33,6 +36,8 @@ impl Settings {
         let redirect = required("oidc.redirect.url")?;
         secure_url(issuer)
             .ok_or_else(|| invalid("oidc.issuer.url", issuer, "an https URL, or an http URL on loopback"))?;
+        // After the login, the provider sends the browser to this URL. `CALLBACK` is the path at which the console
+        // handles that.
         let redirect = Url::parse(redirect).ok().filter(|url| url.path().ends_with(CALLBACK)).ok_or_else(|| {
             invalid("oidc.redirect.url", redirect, &format!("the console's public URL, followed by {CALLBACK}"))
         })?;
@@ -61,7 +66,8 @@ impl Settings {
     }
 }
 
-/// A URL to which codes and tokens do not cross a network in plain text.
+/// Parses a URL. `None` unless it has HTTPS or a loopback host, so that codes and tokens cross no network in plain
+/// text.
 pub(super) fn secure_url(text: &str) -> Option<Url> {
     let url = Url::parse(text).ok()?;
     let host = url.host_str()?.trim_matches(['[', ']']);

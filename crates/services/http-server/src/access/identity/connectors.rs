@@ -18,9 +18,9 @@ const CONNECTOR_GROUPS: &str = "connect-";
 const LOGIN_KEYS: [&str; 2] = ["basic.auth.user.info", "bearer.auth.token"];
 
 impl Identity {
-    /// Adds keys to a worker's `given` ones. `servers` are the worker's brokers.
-    /// They give the tasks' clients the connectors' certificate, and the workers a group in which no connector can pose
-    /// as a worker.
+    /// Adds defaults for a Connect worker to `added`. The caller drops those that the user has `given`. They give the
+    /// tasks' clients the connectors' certificate, and the workers a group that no connector may join to pose as a
+    /// worker. `servers` are the worker's bootstrap servers.
     pub(super) fn add_connectors(
         &self,
         added: &mut Expansion,
@@ -33,6 +33,7 @@ impl Identity {
             let own = with_prefix(given, prefix);
             !has_security_keys(&own) && !names_other_brokers(&own, servers)
         });
+        // No connector uses the certificate then, so the workers' group needs no protection from it.
         if prefixes.is_empty() {
             return Ok(());
         }
@@ -48,7 +49,7 @@ impl Identity {
         for prefix in prefixes {
             added.add(prefix, client.clone());
         }
-        // Before the start, each login is checked for a super user's rights.
+        // `logins` has the clients whose certificates are checked at startup, because none may be a super user's.
         added.logins.push(with_servers(client, servers));
         Ok(())
     }

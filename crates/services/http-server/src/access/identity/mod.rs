@@ -1,4 +1,5 @@
-//! Expands `vltava.identity.dir` into the keys of a service's clients and listeners.
+//! Expands `vltava.identity.dir` into the keys of a service's clients and listeners. A *service* is Connect, the Schema
+//! Registry, the REST proxy, the table service or the console. It runs in a node or in a process of its own.
 //!
 //! A client or a listener with a `security.*`, `ssl.*` or `sasl.*` key of its own inherits nothing, and neither does a
 //! client that names other brokers than its process. No key of the file is replaced.
@@ -145,12 +146,14 @@ impl Identity {
         (added.keys, Some(warning).filter(|_| !has_key_store))
     }
 
-    /// The `ssl.*` keys with which a broker looks up schema ids. It only reads, and lends its rights to no caller.
+    /// The `ssl.*` keys with which a broker looks up schema ids. It presents the node's own certificate, but only
+    /// reads, and lends its permissions to no caller.
     pub fn broker_registry_client(&self) -> Properties {
         self.stores(privileges::NODE_FILE)
     }
 
-    /// The keys that a service with the `given` keys inherits. `node` is `None` in a process of its own.
+    /// The configuration keys that a service inherits from the directory. `given` has those of its own file. `node` is
+    /// `None` in a process of its own.
     pub fn expand(
         &self,
         service: Service,
@@ -166,6 +169,8 @@ impl Identity {
 
         let mut added = Expansion::default();
         let servers = process_servers(service, given, node);
+        // The directory's certificates are for the cluster at `servers`. A service whose Kafka clients name other
+        // brokers gets no keys for its connection to them or to the registry.
         let uses_other_brokers = client_keys(service, given).any(|client| names_other_brokers(&client, &servers));
         let inherits = !uses_other_brokers && !client_keys(service, given).any(|client| has_security_keys(&client));
         if inherits {
@@ -175,6 +180,8 @@ impl Identity {
             self.add_registry_client(&mut added, service, given);
         }
         self.add_https(&mut added, service, given, node);
+        // A worker also gets the keys that its connectors inherit. Proxies get the shared secret with which they
+        // protect the requests that they forward to each other.
         match service {
             Service::Connect => self.add_connectors(&mut added, given, &servers)?,
             Service::Proxy if !uses_other_brokers => added.keys.extend(self.proxy_secret(given)?),
@@ -187,7 +194,8 @@ impl Identity {
         // The given keys stay as they are, except that `listeners` may get a scheme.
         added.keys.retain(|key, _| key == "listeners" || !given.contains_key(key));
 
-        // No certificate of the service may be that of a node or of another super user.
+        // No certificate of the service may be that of a node or of another super user, because any missed check
+        // would lend those permissions to a caller.
         if inherits || added.has_login() {
             privileges::check_key_stores(given, &added.keys, node)?;
         }

@@ -1,4 +1,5 @@
 //! Keeps a service with an identity from being a super user, whose rights any missed check would lend to a caller.
+//! A service, such as the REST proxy, has an identity if it logs in to the brokers with a certificate of its own.
 //!
 //! A node compares the certificates with its own `super.users`. A separate process queries the cluster for its
 //! permissions, because Apache Kafka hides that key.
@@ -17,6 +18,7 @@ use super::{Expansion, HostNode, MAPPING_KEY};
 use crate::access::login::{Failure, call, log_in};
 use crate::{ConfigError, Properties};
 
+/// The name of the file with a node's own key and certificate.
 pub(super) const NODE_FILE: &str = "node.pem";
 const SOFTWARE_NAME: &str = "vltava-access";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,8 +37,11 @@ pub enum PrivilegeError {
     Unknown(String, String),
 }
 
-/// Rejects the key stores of nodes and of other super users, also for HTTPS: forwarding presents that certificate.
-/// `given` are the service's own keys, and `added` those that it inherits. Only in a node is `super.users` known.
+/// Rejects the key stores of nodes and of other super users. That includes those for HTTPS, whose certificate a service
+/// presents when it forwards a request.
+///
+/// `given` are the service's own keys, and `added` those that it inherits. `node` is the node that the service runs in.
+/// A separate process has none and does not know `super.users`, so only the file's name is checked there.
 pub(super) fn check_key_stores(
     given: &Properties,
     added: &Properties,
@@ -57,12 +62,14 @@ pub(super) fn check_key_stores(
     Ok(())
 }
 
-/// The principal of a PEM file if it is a super user. The key that names an unusable file reports that.
+/// The principal of a PEM file if it is a super user. An unusable file gives `None`, because it is reported where its
+/// key is used.
 fn super_user_of(file: &str, node: HostNode<'_>) -> Option<Principal> {
     let bytes = Disk::os().read_bounded(Path::new(file), store::MAX_STORE_BYTES).ok()?;
     // One file has both the key and the chain, and no password.
     let identity = store::identity_of_pem(&bytes, &bytes, None).ok()?;
     let subject = tls::subject(identity.chain.first()?)?;
+    // The rules are those of the node's listener `SERVICES`.
     let rules = MappingRules::parse(&node.services_value(MAPPING_KEY)).ok()?;
     let principal = Principal::user(&rules.apply(&subject)?);
 
@@ -74,6 +81,7 @@ fn super_user_of(file: &str, node: HostNode<'_>) -> Option<Principal> {
 impl Expansion {
     /// Queries the cluster for the permissions of each certificate with which the service connects.
     pub async fn check_privileges(&self) -> Result<(), PrivilegeError> {
+        // Each login has the client keys for one of these certificates.
         for keys in &self.logins {
             let file = keys.get("ssl.keystore.location").cloned().unwrap_or_default();
             match Box::pin(is_super_user(keys)).await {

@@ -4,8 +4,9 @@
 //! request's token. Where it gets a partition back and nobody has moved the group's offset, it continues as if it had
 //! never left.
 //!
-//! An instance is a consumer of API v2. Its ledger tracks which records the caller has confirmed. A partition's commit
-//! point is the offset after them, and its progress is what the caller has been sent of it.
+//! An instance is a consumer of API v2. The caller *confirms* a response's records with a later request, which shows
+//! that they have arrived. The instance's *ledger* tracks that. A partition's *commit point* is the offset after the
+//! confirmed records, and its *progress* is what the caller has been sent of it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -76,11 +77,14 @@ impl Task {
             .with(format_args!("the instance has left its group without committing its last records: {cause}")))
     }
 
-    /// Commits for a request. If the group has moved on, it waits for the new assignment and commits what it has kept.
+    /// Commits for a request. If the group is rebalancing or has dropped the instance, it waits for the new assignment,
+    /// and commits for the partitions that the instance has kept. After a rejoin, it fails if records will be delivered
+    /// again although the caller expects them to be committed.
     pub(super) async fn commit(&mut self, commit: Commit) -> Result<()> {
-        // A rebalance can make the ledger forget these offsets without committing them, so they are noted for the check
-        // after a rejoin.
+        // These are the commit points that are not committed yet. A rebalance can make the ledger forget them, so they
+        // are noted for the check after a rejoin.
         let confirmed = self.ledger.lock().uncommitted();
+        // An instance is interrupted if it has lost its membership, and has not yet continued in its partitions.
         let mut has_rejoined = self.ledger.lock().is_interrupted();
         // It stays true as long as no record that the caller was sent will be delivered again.
         let mut is_complete = true;
@@ -100,6 +104,7 @@ impl Task {
                     if matches!(commit, Commit::Given(_)) || !has_rejoined {
                         return Ok(());
                     }
+                    // The commit lacks the partitions that were lost, so another member must have committed as far.
                     is_complete &= self.has_group_reached(&confirmed).await?;
                     return if is_complete { Ok(()) } else { Err(reassigned()) };
                 }
@@ -176,6 +181,7 @@ impl Task {
     /// Continues in the lost partitions that the instance has got back, and forgets the others. Returns false if the
     /// group will deliver records again that the caller has been sent.
     pub(super) async fn resume_lost(&mut self) -> Result<bool> {
+        // There is nothing to do while the instance is still rejoining, or if no partition is marked as lost.
         if !self.ledger.lock().can_resume() {
             return Ok(true);
         }
@@ -200,12 +206,13 @@ impl Task {
             let mut ledger = self.ledger.lock();
             if is_unmoved {
                 self.consumer.seek(&partition, progress.next)?;
+                // These records were fetched before the seek.
                 ledger.buffer.retain(|record| record.partition != partition);
                 ledger.progress.insert(partition, Progress { is_lost: false, ..progress });
             } else {
                 // Nothing is repeated if another member has committed past what the caller was sent.
                 is_complete &= offset.is_some_and(|offset| offset >= progress.next);
-                // Buffered records are from the new assignment, and the consumer's position is behind them.
+                // Buffered records stay: they are from the new assignment, and the consumer's position is past them.
                 ledger.unconfirmed.remove(&partition);
                 ledger.progress.remove(&partition);
             }

@@ -57,8 +57,10 @@ struct Subscription {
 struct Assigned {
     /// The leader's topology. A member with another one gets no tasks.
     topology: u32,
+    /// The number of tasks of each sub-topology.
     task_counts: Vec<i32>,
     tasks: TaskLists,
+    /// The tasks of each `application.server` endpoint.
     hosts: BTreeMap<String, TaskLists>,
 }
 
@@ -265,8 +267,9 @@ impl Classic<'_> {
         self.member.assign(assigned.tasks.to_assignment(), is_settled);
     }
 
-    /// Sends heartbeats until the member must join again and its thread has committed.
-    /// It also returns when the group has removed the member.
+    /// Sends heartbeats until the member must join again and its stream thread has committed. It also returns when the
+    /// group has removed the member. The member directs the thread through the grant, a shared value with the thread's
+    /// tasks and a flag that suspends it.
     async fn follow(&mut self, joined: &JoinGroupResponse, assigned: &Assigned) -> Result<(), Fault> {
         let instance = self.member.instance.clone();
         let config = &instance.config.consumer;
@@ -274,6 +277,7 @@ impl Classic<'_> {
         let mut checked_at = Instant::now();
 
         loop {
+            // This waits for the next heartbeat, or until the thread acknowledges a change of the grant.
             self.member.wait(config.heartbeat_interval).await;
             // The thread acknowledges a suspension when it has committed.
             if self.member.is_acknowledged() && is_suspended {
@@ -284,6 +288,8 @@ impl Classic<'_> {
             let mut must_join = loop {
                 match self.group.heartbeat().await {
                     Err(MemberError::Rebalance) => break true,
+                    // The group has removed the member. `check` makes the thread drop its tasks, and the caller joins
+                    // again.
                     lost @ Err(MemberError::Lost(_)) => return self.check(lost).await.map(drop),
                     result => {
                         if self.check(result).await?.is_some() {
@@ -298,8 +304,9 @@ impl Classic<'_> {
                 checked_at = Instant::now();
                 must_join |= self.has_outdated_topics(assigned).await;
             }
-            // Suspend the thread once. The heartbeats continue, so that the member stays in the group while the thread
-            // commits.
+            // Suspend the thread once. A new `version` makes it apply the grant, and `is_settled` is false until the
+            // group has given the next assignment. The heartbeats continue, so that the member stays in the group while
+            // the thread commits.
             if must_join && !std::mem::replace(&mut is_suspended, true) {
                 self.member.grant.send_modify(|grant| {
                     grant.version += 1;

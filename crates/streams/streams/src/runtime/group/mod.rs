@@ -67,6 +67,7 @@ impl Membership {
     /// Starts the member. One member of an instance has `configures_group` set.
     /// That member sets the group's number of standby replicas.
     pub fn join(instance: Arc<Instance>, id: String, configures_group: bool) -> Result<Membership, Fault> {
+        // `instance.id` is the application id, which is also the group id.
         let link = CoordinatorLink::new(instance.config.consumer.client.clone(), instance.id.clone())?;
         let (publisher, grants) = watch::channel(Grant::default());
         let (acknowledged, acknowledgements) = watch::channel(0);
@@ -112,6 +113,7 @@ impl Membership {
 
     /// Returns the id and the epoch with which work of `session` is committed.
     /// Fails if the grant has a later session, because other members may then have had the tasks.
+    /// After that `Fault::Retry`, the thread drops its uncommitted work and starts again from the last commit.
     pub fn identity(&self, session: u64) -> Result<ConsumerGroupMetadata, Fault> {
         let grant = self.grants.borrow();
         if grant.session != session {
@@ -149,6 +151,7 @@ impl Membership {
                 ErrorCode::None => return Ok(()),
                 // The member's epoch is out of date. A heartbeat fetches the new one for the next attempt.
                 ErrorCode::StaleMemberEpoch if retries.next().is_some() => self.heartbeat_now(),
+                // `of_cluster` makes a code that only an operator can fix fatal, and any other a retry.
                 code => return Err(Fault::of_cluster(Some(code), &format!("the offset commit failed with {code}"))),
             }
             tokio::time::sleep(RETRY_BACKOFF).await;
@@ -197,7 +200,11 @@ async fn send<R: Request>(
     send_counted(link, request, max_version, timeout, code, &mut unused_retries).await
 }
 
-/// Like [`send`], and counts the retries. The coordinator may have applied any of the earlier attempts.
+/// Like `send`, and adds the number of retries to `retries`. The coordinator may have applied an earlier attempt whose
+/// response was lost, so after a retry a heartbeat's response may lack the new assignment.
+///
+/// `timeout` limits one attempt, and the number of attempts has no limit. `max_version` is the highest version of the
+/// API to use. An error code that does not concern the coordinator's availability is returned with its response.
 async fn send_counted<R: Request>(
     link: &CoordinatorLink,
     request: &R,
@@ -207,7 +214,7 @@ async fn send_counted<R: Request>(
     retries: &mut u64,
 ) -> Result<(ErrorCode, R::Response), Fault> {
     let mut backoff = Backoff::new(RETRY_BACKOFF / 4, MAX_RETRY_BACKOFF);
-    // It counts the failures in a row, and logs them if they last.
+    // `wait` counts the failures in a row, and logs them if they last.
     let mut wait = LongWait::default();
     loop {
         let cause = match link.send(request, max_version, timeout).await.map_err(Fault::from) {
@@ -223,6 +230,7 @@ async fn send_counted<R: Request>(
                     return Ok((code, response));
                 }
             },
+            // A lost connection and other retriable errors of the request itself arrive here.
             Err(Fault::Retry(reason)) => reason,
             Err(fault) => return Err(fault),
         };

@@ -39,8 +39,8 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 const MISSING_TOPICS_TIMEOUT: Duration = Duration::from_secs(30);
 const MIN_HEARTBEAT_INTERVAL_MS: i32 = 10;
 
-/// Runs the membership. Returns a reason if the member cannot use a streams group.
-/// Otherwise it sends heartbeats and publishes each assignment to the stream thread, until an error is fatal.
+/// Sends heartbeats and publishes each assignment to the stream thread, until an error is fatal. It returns `Ok` only
+/// if the member cannot use a streams group, with the reason. The caller may then join a classic group instead.
 pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
     let mut backoff = Backoff::constant(RETRY_BACKOFF);
     let mut wait = LongWait::default();
@@ -106,6 +106,7 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
             None if retries > 0 => described_tasks(member).await?,
             assigned => Some(assigned.unwrap_or(tasks)),
         };
+        // The group's description lacks this member, so the group has removed it.
         let Some(assigned) = assigned else {
             member.lose(ErrorCode::UnknownMemberId).await;
             epoch = JOIN;
@@ -118,12 +119,17 @@ pub(super) async fn run(member: &mut Member) -> Result<String, Fault> {
             grant.epoch = epoch;
             false
         });
+        // This publishes the tasks as a grant. The thread counts as running only once the grant is settled, that is,
+        // once the group has computed its assignment.
         member.assign(assigned, is_settled);
         update_hosts(member, &response);
+        // One member of each instance has this flag, and configures the group once.
         if std::mem::take(&mut member.configures_group) {
             configure_standbys(member)?;
         }
 
+        // The wait ends early when the thread acknowledges a grant, so that the coordinator soon learns of released
+        // tasks.
         member.wait(Duration::from_millis(response.heartbeat_interval_ms.max(MIN_HEARTBEAT_INTERVAL_MS) as u64)).await;
     }
 }

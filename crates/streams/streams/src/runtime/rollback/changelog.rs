@@ -1,4 +1,5 @@
-//! Finds the records that return a changelog to the position of a commit.
+//! Finds the records that return a changelog to the position of a commit. This *rollback* is needed after a restore or
+//! a failover, whose copied offsets are older than the copied topics.
 //!
 //! Compaction may have removed a key's earlier value because of a later one. The value that the log shows is certain
 //! if no offset is missing after it, or if `min.compaction.lag.ms` has kept the later records from the log cleaner.
@@ -16,7 +17,7 @@ use crate::runtime::lost_state::MAX_MARKERS;
 use crate::store::{Layout, REWIND_HEADER, StoreInfo};
 use crate::task::{COMPACTION_LAG, CommitMetadata, Position};
 
-/// The part of `min.compaction.lag.ms` that is not relied on, because clocks differ.
+/// One part in this many of `min.compaction.lag.ms` is not relied on, because clocks differ.
 const CLOCK_MARGIN: i64 = 10;
 /// A store keeps its entries a little longer than its retention.
 const EXPIRY_MARGIN_MS: i64 = 2;
@@ -32,9 +33,9 @@ struct Tail {
     time: i64,
 }
 
-/// Returns the records to append. `metadata` is that of the task's commit.
-/// They give each key that was written after the commit its value at the commit, or a tombstone. `budget` limits their
-/// memory.
+/// Returns the records to append. They give each key that was written after the commit its value at the commit, or a
+/// tombstone. `metadata` is that of the task's commit, and `budget` limits the records' memory. Fails with
+/// `Obstacle::Impossible` if the earlier values cannot be established or restored.
 pub(super) async fn undo(
     instance: &Instance,
     log: &Log<'_>,
@@ -43,7 +44,7 @@ pub(super) async fn undo(
     budget: &mut Budget,
 ) -> Result<Vec<Record>, Obstacle> {
     // The position says where the commit ends: after a number of records from an offset on. If it is absent or beyond
-    // the log's end, the rollback leaves the decision to the other checks.
+    // the log's end, `Unknown` skips the rollback and leaves the problem to the checks that report missing records.
     let position = match Position::read(metadata, &store.name) {
         Some(position) if position.offset.saturating_add(position.records) <= log.range.end => position,
         None if log.range.is_empty() => return Ok(Vec::new()),
@@ -54,8 +55,9 @@ pub(super) async fn undo(
         return Err(impossible(log, "has later records, and a versioned store cannot delete a version"));
     }
 
-    // Read the log before the tail for each key's last value. No offset is missing from `intact_from` on, `newest` is
-    // the largest timestamp up to the tail's first record, and `time` becomes the store's time at the commit.
+    // Read the log before the tail for each key's last value. No offset is missing from `intact_from` on, and `newest`
+    // is the largest timestamp up to the tail's first record. `time` becomes the store's time at the commit: the
+    // largest time in its keys, such as the start of a window.
     let mut intact_from = None;
     let mut newest = tail.timestamp;
     let mut time = -1;
@@ -77,11 +79,14 @@ pub(super) async fn undo(
     })
     .await?;
 
-    // The cleaner stops at the first segment with a young record. The lag must have applied in both clusters.
+    // The log cleaner stops at the first segment with a record that is younger than the lag. The smaller of two lags
+    // counts: the topic's current one, and the one that the commit has saved, perhaps in another cluster. If either is
+    // unknown, the lag is 0.
     let current_lag = instance.compaction_lags.lock().get(&*log.partition.topic).copied().flatten();
     let lag = current_lag.min(CommitMetadata::number(metadata, COMPACTION_LAG)).unwrap_or(0);
     let is_protected = lag > 0 && instance.clock.now_ms().saturating_sub(newest) < lag - lag / CLOCK_MARGIN;
-    // A value from before the last gap is uncertain, and so is a key without any value if there is a gap.
+    // A value from before the last gap is uncertain. So is a key without any value if there is a gap, because `None` is
+    // less than any offset.
     if !is_protected && tail.rows.values().any(|(_, original)| *original < intact_from) {
         return Err(impossible(
             log,
@@ -91,7 +96,8 @@ pub(super) async fn undo(
 
     // The tail has advanced the store's time, from which its retention counts back.
     if tail.time > time {
-        // A restoration that passes the tail expires these entries, so they are written again.
+        // A store that is restored from the changelog advances its time in the tail, and drops the entries that expire
+        // by then. They were still valid at the commit, so they are written again.
         let oldest = |time: i64| time.saturating_sub(store.retention);
         let expired = oldest(time).saturating_sub(EXPIRY_MARGIN_MS)..=oldest(tail.time);
         add_times(log, store, expired, &mut tail, budget).await?;
@@ -138,14 +144,15 @@ async fn read_tail(
 
     log.scan(position.offset.max(log.range.start)..log.range.end, |entry| {
         match entry {
-            // A gap beyond the commit's own marker. The log cleaner removes old tombstones completely, so it may hide
-            // later writes.
+            // Offsets are missing up to `before`, which is beyond the commit's own marker. The log cleaner removes old
+            // tombstones completely, so the gap may hide later writes.
             Entry::Gap(before) if before > end.saturating_add(1) => {
                 return Err(impossible(log, "may have had later records, and was compacted after the commit"));
             }
             Entry::Gap(_) => has_gap = true,
             Entry::Marker(offset) => has_ended |= offset >= end,
-            // The count no longer shows where the commit ends. That matters only if there are later records.
+            // After a gap, the count no longer shows where the commit ends. That matters only if this may be a later
+            // record. Transaction markers can delay the commit's records by at most `MAX_MARKERS` offsets.
             Entry::Record(record, _) if has_gap => {
                 if has_ended || count >= position.records || record.offset >= end.saturating_add(MAX_MARKERS) {
                     return Err(impossible(log, "has later records, and was compacted after the commit"));

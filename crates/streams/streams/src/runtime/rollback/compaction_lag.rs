@@ -14,8 +14,9 @@ const KEY: &str = "min.compaction.lag.ms";
 /// Enough for a recovery. A longer lag makes the changelogs larger and their restoration slower.
 const DEFAULT_LAG_MS: i64 = 2 * 60 * 60 * 1000;
 
-/// Creates those of the `missing` internal topics that are compacted and have no lag of their own. The lag keeps the
-/// log cleaner from removing the earlier values that a rollback restores.
+/// Creates those of the `missing` internal topics that are compacted and have no lag of their own. After a restore or a
+/// failover, a rollback returns each changelog to the values that it had at the committed offsets. The lag keeps the
+/// log cleaner from removing those values.
 pub(in crate::runtime) async fn create_changelogs(
     instance: &Instance,
     admin: &SupervisorAdmin,
@@ -30,8 +31,9 @@ pub(in crate::runtime) async fn create_changelogs(
         return;
     }
 
-    // The cluster's default stays if it is longer. It is hidden without DescribeConfigs, which a rollback needs too.
-    // A request that only validates returns the configuration that each topic would get.
+    // A request that only validates returns the configuration that each topic would get. If the cluster's default lag
+    // is long enough, the group creates the topic. The same applies if that lag is hidden for lack of DescribeConfigs,
+    // which a rollback needs too.
     let validated = admin.create_topics(changelogs.clone(), Execution::ValidateOnly).await;
     let cluster_lag = |name: &str| -> Option<i64> {
         validated.get(name)?.as_ref().ok()?.configs.as_ref()?.get(KEY)?.as_ref()?.parse().ok()
@@ -46,6 +48,7 @@ pub(in crate::runtime) async fn create_changelogs(
             tracing::info!(topic, %error, "cannot create the changelog with the default `{KEY}`");
         }
     }
-    // The commits save the changelogs' lag, so the instance must learn that of the new topics.
+    // Exactly-once commits store each changelog's `min.compaction.lag.ms` for a later rollback. This reads the key
+    // again, so that the instance knows it for the new topics.
     monitor::read_configs(instance, admin).await;
 }

@@ -1,4 +1,7 @@
 //! Reads a partition with its producers, its markers and the offsets that compaction has removed, and appends to it.
+//!
+//! A *rollback* returns an application's internal topics to its committed offsets, after a restore or a failover.
+//! An `Obstacle` is a reason why no rollback can be planned. It can wrap a `Fault`, the runtime's general error.
 
 use std::ops::Range;
 
@@ -78,6 +81,7 @@ impl Budget {
 pub(super) enum Entry<'a> {
     /// A committed record, with the id and the epoch of its producer.
     Record(&'a ConsumerRecord, (i64, i16)),
+    /// The offset of a transaction marker.
     Marker(i64),
     /// Records or markers are missing, all of them before this offset.
     Gap(i64),
@@ -102,6 +106,7 @@ impl<'a> Log<'a> {
         // A `read_committed` fetch returns the last offset only when every transaction before it has ended.
         match self.scan(self.range.start.max(self.range.end - 1)..self.range.end, |_| Ok(())).await {
             Err(Obstacle::Fault(fault)) => Err(fault),
+            // The visitor never fails, so the scan returns no other obstacle.
             _ => Ok(()),
         }
     }
@@ -125,6 +130,8 @@ impl<'a> Log<'a> {
             let batches = fetched.batches();
             let mut records = fetched.peekable();
             let fetch_offset = next;
+            // `next` is the first offset that has not been visited. A batch that starts after it shows that whole
+            // batches are missing.
             for batch in batches.iter().filter(|batch| batch.offsets.end > fetch_offset) {
                 if batch.offsets.start > next {
                     visit(Entry::Gap(batch.offsets.start.min(range.end)))?;
@@ -133,7 +140,7 @@ impl<'a> Log<'a> {
                 if batch.offsets.start >= range.end {
                     break;
                 }
-                // Compaction has removed records from within this batch.
+                // Compaction has removed records from within this batch. The gap is reported at the batch's end.
                 if i64::from(batch.record_count) < next - batch.offsets.start {
                     visit(Entry::Gap(next))?;
                 }
@@ -151,7 +158,8 @@ impl<'a> Log<'a> {
                 }
             }
 
-            // A fetch without progress has met an open transaction.
+            // A fetch without progress has met an open transaction. `fetch_records` does not wait for records, so this
+            // sleeps before the next attempt.
             if next > fetch_offset {
                 progressed = Instant::now();
             } else if progressed.elapsed() < self.instance.config.task_timeout {

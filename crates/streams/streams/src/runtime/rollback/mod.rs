@@ -47,7 +47,8 @@ const MAX_BACKOFF_MS: u64 = 1000;
 pub(super) enum Outcome {
     /// The topics fit the offsets.
     Done,
-    /// The commits have no positions and stamps, or a topic lacks so much that the other checks report it.
+    /// No rollback applies. The application is not exactly-once or reads its own output, the commits have no positions
+    /// and stamps, or a topic is missing or lacks so much that the other checks report it.
     Unknown,
     /// Nothing was written, for this reason.
     Impossible(String),
@@ -110,6 +111,7 @@ pub(super) async fn run(instance: &Instance) -> Result<Outcome, Fault> {
                 // The delay is random, so that instances that start together do not keep fencing each other.
                 sleep(Duration::from_millis(jitter() % MAX_BACKOFF_MS)).await;
             }
+            // The caller decides by `state.lost.action` whether the application continues without a rollback.
             Err(Fault::Fatal(error)) => return Ok(Outcome::Impossible(error.to_string())),
             result => return result,
         }
@@ -119,8 +121,11 @@ pub(super) async fn run(instance: &Instance) -> Result<Outcome, Fault> {
 /// Plans and writes one rollback. It fails with `Fault::Retry` if another instance commits meanwhile.
 async fn attempt(instance: &Instance) -> Result<Outcome, Fault> {
     let config = reader_config(instance).isolation_level(IsolationLevel::ReadCommitted);
+    // `instance.id` is the application id, which also names the group.
     let consumer = Consumer::new(config.in_group(instance.id.clone()))?;
     let names = topics::all_names(instance);
+    // `names` are the inputs and the changelogs. `look_up` returns those that exist. With `true`, it waits a moment for
+    // each missing one.
     let topics = topics::look_up(consumer.admin(), names.clone(), |_| true).await?;
     if topics.len() < names.len() {
         return Ok(Outcome::Unknown);
@@ -129,7 +134,8 @@ async fn attempt(instance: &Instance) -> Result<Outcome, Fault> {
     let tasks = tasks(instance, &topics);
     let inputs: Vec<_> = tasks.iter().flat_map(|(.., inputs)| inputs.clone()).collect();
     let commits = consumer.committed(&inputs).await?;
-    // A commit in this cluster shows that an instance has passed these checks.
+    // If an instance has committed in this cluster, it has already found or made the topics consistent. `moved_from` is
+    // `Some` only for a commit that was made in another cluster.
     if commits
         .values()
         .any(|commit| Origin::read(&commit.metadata).is_some() && instance.moved_from(&commit.metadata).is_none())
@@ -156,6 +162,7 @@ async fn attempt(instance: &Instance) -> Result<Outcome, Fault> {
                 )));
             }
 
+            // Another instance may have committed between the plan and the fencing.
             if consumer.committed(&inputs).await? != commits {
                 return Err(offsets_changed());
             }
@@ -165,8 +172,8 @@ async fn attempt(instance: &Instance) -> Result<Outcome, Fault> {
                 let _ = producer.abort_transaction().await;
             }
             written?;
-            // The transaction markers follow the commit, and a task must not check its changelog before that has its
-            // marker.
+            // The brokers write the transaction's markers after the commit has returned. A task must not check a
+            // changelog before that has its marker.
             for undo in &plan.changelogs {
                 log::Log::open(instance, consumer.admin(), &undo.changelog).await?.await_markers().await?;
             }
@@ -223,6 +230,7 @@ async fn plan<'a>(
     }
 
     let mut plan = Plan::default();
+    // The budget limits the memory of the plan's records. Exceeding it makes the rollback impossible.
     let mut budget = Budget::default();
     // The highest commit number so far. The stamps in the repartition topics raise it.
     let mut latest = stamps.values().copied().max().unwrap_or(0);
@@ -242,6 +250,7 @@ async fn plan<'a>(
         let internal = &instance.subtopologies[*subtopology].repartition_source_topics;
         for input in inputs.iter().filter(|input| internal.iter().any(|topic| *topic.name == *input.topic)) {
             let log = log::Log::open(instance, consumer.admin(), input).await?;
+            // This is `None` if no later commit has written to the partition, which then needs no change.
             let unread = repartition::unread(&log, &commits[input], &stamps, &mut latest, &mut budget).await?;
             plan.repartitions.extend(unread.map(|records| (input.clone(), records)));
         }

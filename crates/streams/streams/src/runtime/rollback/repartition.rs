@@ -1,5 +1,7 @@
-//! Sorts the unread records of a repartition topic by their [`Stamp`]s. The tasks will send those of their later
-//! commits again, but not the others. The two kinds are interleaved if several threads write to the partition.
+//! Sorts the unread records of a repartition topic by their [`Stamp`]s, for a *rollback*. After a restore or a
+//! failover, the committed offsets are older than the topics, and the rollback removes the effects of the *later*
+//! commits, which those offsets lack. The tasks will send the records of the later commits again, but not those of the
+//! *earlier* ones. The two kinds are interleaved if several threads write to the partition.
 //!
 //! A stamp is a header that names a task and the number of its commit. Only the first record of a run has one, and it
 //! applies to that producer's following records too.
@@ -12,9 +14,12 @@ use super::log::{Budget, Entry, Log, Record, header};
 use super::{Obstacle, saved_offset};
 use crate::task::Stamp;
 
-/// Returns the unread records of the earlier commits, or `None` if there are no later ones to skip. `committed` has
-/// each task's last commit. `latest` rises to the last commit that has written to the log.
-/// `commit` is the reader's committed offset in this partition.
+/// Returns the unread records of the earlier commits, or `None` if there are no later ones to skip. The caller appends
+/// them again, and moves the reader to the first copy. `Obstacle::Impossible` says why no exact rollback exists.
+///
+/// `commit` is the reader's committed offset in this partition. `committed` maps each task to the number of its last
+/// commit in the restored offsets. `latest` rises to the highest commit number in the log, which the rollback's own
+/// stamp must exceed. The returned records count against `budget`, which limits the rollback's memory.
 pub(super) async fn unread(
     log: &Log<'_>,
     commit: &CommittedOffset,
@@ -36,9 +41,12 @@ pub(super) async fn unread(
     let mut last_stamps = BTreeMap::new();
     let mut earlier = Vec::new();
     let mut has_later = false;
+    // The scan includes the processed records, because an unread record's stamp may be on one of them.
     log.scan(log.range.clone(), |entry| {
         let (record, (id, epoch)) = match entry {
             Entry::Record(record, producer) => (record, producer),
+            // A gap is a range of missing offsets below `end`. One among the processed records does no harm, and
+            // neither does a transaction marker.
             Entry::Gap(end) if end > offset => return Err(impossible("has lost unread records")),
             _ => return Ok(()),
         };
@@ -54,7 +62,8 @@ pub(super) async fn unread(
         let is_later = stamp.and_then(|stamp| Some(stamp.commit > *committed.get(&stamp.task)?));
         // The first element says whether the reader has processed the record.
         match (record.offset < offset, is_later) {
-            // The markers of a transaction arrive one by one, so its reader can commit before its offsets are visible.
+            // This can happen because a transaction's markers arrive one by one. The reader has committed a record
+            // before the writer's offsets from the same transaction were visible.
             (true, Some(true)) => return Err(impossible("was read beyond the offsets of its writer")),
             (true, _) => {}
             (false, None) => return Err(impossible("has records that do not show their commit")),
