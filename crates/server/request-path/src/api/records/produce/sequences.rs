@@ -21,15 +21,21 @@ use crate::request::rejected_batches::{SentBatch, Sequence};
 ///
 /// A log accepts any sequence number from a producer that it does not know. So if this broker rejects a producer's
 /// first batch, for example because its metadata is behind, the log must learn of that before the second batch arrives.
+#[inline]
 pub(super) fn keep_order(context: &Context, results: &Results, slot: Slot, partition: &Partition, is_unverified: bool) {
-    let rejected = context.session.rejected_batches();
-    if rejected.is_empty() && !is_unverified {
-        return;
+    if is_unverified || !context.session.rejected_batches().is_empty() {
+        record_rejections(context, results, slot, partition, is_unverified);
     }
+}
+
+/// Tells the log of the rejections that this batch, or its producer's next one, must not overtake.
+#[cold]
+fn record_rejections(context: &Context, results: &Results, slot: Slot, partition: &Partition, is_unverified: bool) {
     // `slot` identifies the batch in the request. A batch without a sequence number cannot be out of order.
     let Some(batch) = results.idempotent_batch(slot) else { return };
 
     let log = partition.log();
+    let rejected = context.session.rejected_batches();
     let Sequence { producer_id, base, .. } = batch.sequence;
     // The connection knows of an earlier rejected batch, but the log does not. Once the rejection is recorded, the log
     // rejects an unknown producer's later batches until that one arrives again.
@@ -45,6 +51,7 @@ pub(super) fn keep_order(context: &Context, results: &Results, slot: Slot, parti
 }
 
 /// The log has queued the batch, so its producer is in order again.
+#[inline]
 pub(super) fn note_accepted(context: &Context, results: &Results, slot: Slot) {
     let rejected = context.session.rejected_batches();
     if !rejected.is_empty()
