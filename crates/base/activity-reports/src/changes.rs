@@ -1,6 +1,9 @@
 //! The history of administrative changes. Each record of `__vltava_history` is one [`Change`], as JSON.
 //!
-//! Kinds, actions and outcomes are text, so that a reader shows those of a later version too.
+//! Kinds, actions and outcomes are text, so that a reader shows those of a later version too. Code that branches
+//! on one uses [`Change::known_kind`], [`Change::known_action`] or [`Change::known_outcome`].
+
+mod known;
 
 use std::collections::BTreeMap;
 
@@ -8,85 +11,91 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use types::{NodeId, Offset, TimestampMs};
 
+pub use self::known::{Action, Kind, Outcome};
+
 /// The kinds of resources.
 pub mod kind {
-    /// A topic, its configuration, partitions, replicas or records.
-    pub const TOPIC: &str = "topic";
-    /// A group, its configuration or its offsets.
-    pub const GROUP: &str = "group";
-    /// A node, its configuration or its log levels.
-    pub const BROKER: &str = "broker";
-    /// The defaults of all brokers, features and subscriptions to client metrics.
-    pub const CLUSTER: &str = "cluster";
-    /// The ACLs of the principal that the change names.
-    pub const ACL: &str = "acl";
-    /// A user's SCRAM credentials or connections.
-    pub const USER: &str = "user";
-    /// The quotas of a user, a client id or an address.
-    pub const QUOTA: &str = "quota";
-    /// A subject of Schema Registry, or with an empty name the whole registry.
-    pub const SCHEMA: &str = "schema";
-    /// A connector.
-    pub const CONNECTOR: &str = "connector";
-    /// A mirror.
-    pub const MIRROR: &str = "mirror";
-    /// The delegation tokens of the principal that the change names.
-    pub const TOKEN: &str = "token";
-    /// The transactions of a transactional id.
-    pub const TRANSACTION: &str = "transaction";
-    /// No resource: changes are or may be missing here.
-    pub const GAP: &str = "gap";
+    use super::Kind;
+
+    /// The text of [`Kind::Topic`].
+    pub const TOPIC: &str = Kind::Topic.as_str();
+    /// The text of [`Kind::Group`].
+    pub const GROUP: &str = Kind::Group.as_str();
+    /// The text of [`Kind::Broker`].
+    pub const BROKER: &str = Kind::Broker.as_str();
+    /// The text of [`Kind::Cluster`].
+    pub const CLUSTER: &str = Kind::Cluster.as_str();
+    /// The text of [`Kind::Acl`].
+    pub const ACL: &str = Kind::Acl.as_str();
+    /// The text of [`Kind::User`].
+    pub const USER: &str = Kind::User.as_str();
+    /// The text of [`Kind::Quota`].
+    pub const QUOTA: &str = Kind::Quota.as_str();
+    /// The text of [`Kind::Schema`].
+    pub const SCHEMA: &str = Kind::Schema.as_str();
+    /// The text of [`Kind::Connector`].
+    pub const CONNECTOR: &str = Kind::Connector.as_str();
+    /// The text of [`Kind::Mirror`].
+    pub const MIRROR: &str = Kind::Mirror.as_str();
+    /// The text of [`Kind::Token`].
+    pub const TOKEN: &str = Kind::Token.as_str();
+    /// The text of [`Kind::Transaction`].
+    pub const TRANSACTION: &str = Kind::Transaction.as_str();
+    /// The text of [`Kind::Gap`].
+    pub const GAP: &str = Kind::Gap.as_str();
 
     /// All kinds.
     pub const ALL: [&str; 13] =
         [TOPIC, GROUP, BROKER, CLUSTER, ACL, USER, QUOTA, SCHEMA, CONNECTOR, MIRROR, TOKEN, TRANSACTION, GAP];
 }
 
-/// The actions on which code decides. Services record further ones.
+/// The texts of the known actions. Services record further ones.
 pub mod action {
-    /// A resource was created.
-    pub const CREATE: &str = "create";
-    /// A resource's configuration was changed.
-    pub const ALTER: &str = "alter";
-    /// A resource was deleted.
-    pub const DELETE: &str = "delete";
-    /// The records of a topic's partitions were deleted up to an offset.
-    pub const DELETE_RECORDS: &str = "delete-records";
-    /// The offsets of a group or a connector were set from outside.
-    pub const SET_OFFSETS: &str = "set-offsets";
-    /// Partitions were given other replicas.
-    pub const REASSIGN: &str = "reassign";
+    use super::Action;
+
+    /// The text of [`Action::Create`].
+    pub const CREATE: &str = Action::Create.as_str();
+    /// The text of [`Action::Alter`].
+    pub const ALTER: &str = Action::Alter.as_str();
+    /// The text of [`Action::Delete`].
+    pub const DELETE: &str = Action::Delete.as_str();
+    /// The text of [`Action::DeleteRecords`].
+    pub const DELETE_RECORDS: &str = Action::DeleteRecords.as_str();
+    /// The text of [`Action::SetOffsets`].
+    pub const SET_OFFSETS: &str = Action::SetOffsets.as_str();
+    /// The text of [`Action::Reassign`].
+    pub const REASSIGN: &str = Action::Reassign.as_str();
     /// The prefix of the next two actions.
     pub const ELECT: &str = "elect";
-    /// Preferred leaders were elected.
-    pub const ELECT_PREFERRED: &str = "elect-preferred";
-    /// Leaders were elected, even from outside the ISR.
-    pub const ELECT_UNCLEAN: &str = "elect-unclean";
-    /// A broker or a controller was removed from the cluster.
-    pub const UNREGISTER: &str = "unregister";
-    /// A user's connections were closed.
-    pub const DISCONNECT: &str = "disconnect";
+    /// The text of [`Action::ElectPreferred`].
+    pub const ELECT_PREFERRED: &str = Action::ElectPreferred.as_str();
+    /// The text of [`Action::ElectUnclean`].
+    pub const ELECT_UNCLEAN: &str = Action::ElectUnclean.as_str();
+    /// The text of [`Action::Unregister`].
+    pub const UNREGISTER: &str = Action::Unregister.as_str();
+    /// The text of [`Action::Disconnect`].
+    pub const DISCONNECT: &str = Action::Disconnect.as_str();
 
-    // The remaining actions change nothing.
-
-    /// A user has logged in to the console.
-    pub const LOG_IN: &str = "log-in";
-    /// A user has looked at a topic's records in the console.
-    pub const READ_RECORDS: &str = "read-records";
-    /// The numbers of a user's entries that the history has omitted, by "ACTION KIND NAME" or "ACTION KIND".
-    pub const SUM_UP: &str = "sum-up";
-    /// The same for the requests that applications repeat all the time, such as commits from outside a group.
-    pub const ROUTINE: &str = "routine";
+    /// The text of [`Action::LogIn`].
+    pub const LOG_IN: &str = Action::LogIn.as_str();
+    /// The text of [`Action::ReadRecords`].
+    pub const READ_RECORDS: &str = Action::ReadRecords.as_str();
+    /// The text of [`Action::SumUp`].
+    pub const SUM_UP: &str = Action::SumUp.as_str();
+    /// The text of [`Action::Routine`].
+    pub const ROUTINE: &str = Action::Routine.as_str();
 }
 
 /// What became of a request.
 pub mod outcome {
-    /// The change was made.
-    pub const DONE: &str = "done";
-    /// The authorizer rejected it.
-    pub const DENIED: &str = "denied";
-    /// The request timed out, lost its connection or failed when it was repeated, so the change may have been made.
-    pub const UNCONFIRMED: &str = "unconfirmed";
+    use super::Outcome;
+
+    /// The text of [`Outcome::Done`].
+    pub const DONE: &str = Outcome::Done.as_str();
+    /// The text of [`Outcome::Denied`].
+    pub const DENIED: &str = Outcome::Denied.as_str();
+    /// The text of [`Outcome::Unconfirmed`].
+    pub const UNCONFIRMED: &str = Outcome::Unconfirmed.as_str();
 }
 
 /// Stands for a secret value.
@@ -208,19 +217,34 @@ impl Change {
         serde_json::from_str(Some(json).filter(|_| count <= MAX_REPORTED_CHANGES)?).ok()
     }
 
+    /// `None` for a kind of a later version.
+    pub fn known_kind(&self) -> Option<Kind> {
+        Kind::parse(&self.kind)
+    }
+
+    /// `None` for an action that is only shown, such as `add-partitions` or one of a later version.
+    pub fn known_action(&self) -> Option<Action> {
+        Action::parse(&self.action)
+    }
+
+    /// `None` for an outcome of a later version, and before the outcome is filled in.
+    pub fn known_outcome(&self) -> Option<Outcome> {
+        Outcome::parse(&self.outcome)
+    }
+
     /// Whether its values count requests that have no entry of their own.
     pub fn is_sum(&self) -> bool {
-        matches!(self.action.as_str(), action::SUM_UP | action::ROUTINE)
+        matches!(self.known_action(), Some(Action::SumUp | Action::Routine))
     }
 
     /// Whether it marks missing changes.
     pub fn is_gap(&self) -> bool {
-        self.kind == kind::GAP
+        self.known_kind() == Some(Kind::Gap)
     }
 
     /// The topic of each offset that a group's deletion has removed. Their keys are "TOPIC:PARTITION".
     fn topics_of_deleted_group(&self) -> impl Iterator<Item = &str> {
-        let is_deletion = self.kind == kind::GROUP && self.action == action::DELETE;
+        let is_deletion = self.known_kind() == Some(Kind::Group) && self.known_action() == Some(Action::Delete);
         let keys = is_deletion.then(|| self.before.keys()).into_iter().flatten();
         keys.filter_map(|key| key.split_once(':')).map(|(topic, _)| topic)
     }
@@ -350,19 +374,20 @@ impl ChangeQuery {
         let mut users = std::iter::once(&change.user).chain(&change.claimed_user).chain(&change.reported_by);
         let has_user = self.user.as_ref().is_none_or(|wanted| users.any(|user| is_name(wanted, user)));
         let has_time = self.until_ms.is_none_or(|until_ms| change.at_ms < until_ms);
-        let has_outcome = !self.only_denied || change.outcome == outcome::DENIED;
-        let has_action = self.with_routine || change.action != action::ROUTINE;
+        let has_outcome = !self.only_denied || change.known_outcome() == Some(Outcome::Denied);
+        let has_action = self.with_routine || change.known_action() != Some(Action::Routine);
 
         change.is_gap() || (has_resource && has_user && has_outcome && has_time && has_action)
     }
 
     /// Whether a change with another name is an ACL on the wanted topic, or a quota of the wanted user's client.
     fn is_about(&self, name: &str, change: &Change) -> bool {
-        match (self.kind.as_deref(), change.kind.as_str()) {
-            (Some(kind::TOPIC), kind::ACL) => {
+        let wanted_kind = self.kind.as_deref().and_then(Kind::parse);
+        match change.known_kind() {
+            Some(Kind::Acl) if wanted_kind == Some(Kind::Topic) => {
                 change.before.values().chain(change.after.values()).any(|acl| is_on_topic(acl, name))
             }
-            (None | Some(kind::QUOTA), kind::QUOTA) => {
+            Some(Kind::Quota) if self.kind.is_none() || wanted_kind == Some(Kind::Quota) => {
                 // The quota of one client of a user has a name that ends with that user.
                 change.name.ends_with(&format!(", user '{}'", name.strip_prefix("User:").unwrap_or(name)))
             }

@@ -1,7 +1,7 @@
 //! The history of administrative changes, of the whole cluster or of one topic.
 
-use activity::history::{self, Change, ChangeQuery, export, kind, outcome};
-use activity_reports::changes::HIDDEN;
+use activity::history::{self, Change, ChangeQuery, export, kind};
+use activity_reports::changes::{HIDDEN, Outcome as ChangeOutcome};
 use askama::Template;
 use axum::http::header;
 use axum::response::IntoResponse;
@@ -159,9 +159,9 @@ fn resource_link(change: &Change) -> Link {
 
 /// The tone of the badge for an outcome. A change that was made has none.
 fn tone(change: &Change) -> Option<&'static str> {
-    match change.outcome.as_str() {
-        outcome::DONE => None,
-        outcome::DENIED => Some("bad"),
+    match change.known_outcome() {
+        Some(ChangeOutcome::Done) => None,
+        Some(ChangeOutcome::Denied) => Some("bad"),
         _ => Some("warn"),
     }
 }

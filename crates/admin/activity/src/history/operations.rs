@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use activity_reports::changes::{Change, REASON_KEY, action, kind, outcome};
+use activity_reports::changes::{Action, Change, Kind, Outcome, REASON_KEY, action, kind};
 use config::units::format_duration;
 use types::{SharedSort, TimestampMs};
 
@@ -78,8 +78,8 @@ fn group(mut changes: Vec<&Change>) -> Vec<Vec<&Change>> {
 
 /// The partitions to which an entry gives other replicas, with those before and after.
 fn moves(change: &Change) -> impl Iterator<Item = (&str, &str, &str)> {
-    let differences =
-        change.differences().filter(|(_, before, after)| change.action == action::REASSIGN && before != after);
+    let is_reassignment = change.known_action() == Some(Action::Reassign);
+    let differences = change.differences().filter(move |(_, before, after)| is_reassignment && before != after);
     differences.filter_map(|(key, before, after)| Some((key, before?, after?)))
 }
 
@@ -94,15 +94,15 @@ fn continues(steps: &[&Change], next: &Change) -> bool {
 
     let is_same =
         (&last.action, &last.kind, &last.name, &last.topic) == (&next.action, &next.kind, &next.name, &next.topic);
-    let is_repeatable = match next.kind.as_str() {
+    let is_repeatable = match next.known_kind() {
         // A command repeats a mirror's switch, which makes its topics writable, until nothing blocks it. An unconfirmed
         // attempt may or may not have made the change.
-        kind::MIRROR => last.outcome == outcome::UNCONFIRMED && last.after == next.after,
+        Some(Kind::Mirror) => last.known_outcome() == Some(Outcome::Unconfirmed) && last.after == next.after,
         _ if last.outcome != next.outcome => false,
         // Several ACL changes, or several gaps, in quick succession are shown as one.
-        kind::ACL | kind::GAP => true,
+        Some(Kind::Acl | Kind::Gap) => true,
         // These two actions take one request for each broker.
-        _ => matches!(next.action.as_str(), action::DISCONNECT | action::DELETE_RECORDS),
+        _ => matches!(next.known_action(), Some(Action::Disconnect | Action::DeleteRecords)),
     };
     is_same && is_repeatable && pause_ms <= PAUSE_MS
 }
@@ -112,13 +112,13 @@ fn is_move(change: &Change) -> bool {
     let mut keys = change.differences().map(|(key, ..)| key).peekable();
     // The key `…` stands for the keys that were left out of an entry that was too large.
     let only_throttles = keys.peek().is_some() && keys.all(|key| is_throttle(key) || key == "…");
-    let is_step = match change.action.as_str() {
-        action::REASSIGN | action::ELECT_PREFERRED => true,
+    let is_step = match change.known_action() {
+        Some(Action::Reassign | Action::ElectPreferred) => true,
         // A request that replaces all settings may also have removed others.
-        action::ALTER => only_throttles && !change.replaces_all && change.kind != kind::CONNECTOR,
+        Some(Action::Alter) => only_throttles && !change.replaces_all && change.known_kind() != Some(Kind::Connector),
         _ => false,
     };
-    is_step && change.outcome == outcome::DONE
+    is_step && change.known_outcome() == Some(Outcome::Done)
 }
 
 fn is_throttle(key: &str) -> bool {
@@ -132,7 +132,7 @@ fn combine(steps: &[&Change]) -> Change {
     let first = steps[0];
     let last = steps[steps.len() - 1];
     // Merged gaps and the attempts of a mirror's switch repeat each other, so the last one says everything.
-    if steps.len() == 1 || first.is_gap() || first.kind == kind::MIRROR {
+    if steps.len() == 1 || first.is_gap() || first.known_kind() == Some(Kind::Mirror) {
         return last.clone();
     }
 
@@ -152,8 +152,9 @@ fn combine_values(steps: &[&Change]) -> Change {
     for (index, step) in steps.iter().enumerate() {
         for (key, before, after) in step.differences() {
             // Different ACLs have the same key, and would replace each other without the step's number.
-            let key = if first.kind == kind::ACL { format!("{key} {}", index + 1) } else { key.to_owned() };
-            if first.action == action::DISCONNECT {
+            let key =
+                if first.known_kind() == Some(Kind::Acl) { format!("{key} {}", index + 1) } else { key.to_owned() };
+            if first.known_action() == Some(Action::Disconnect) {
                 add_number(all.before.entry(key.clone()).or_default(), before);
                 add_number(all.after.entry(key).or_default(), after);
             } else {
@@ -186,14 +187,14 @@ fn add_step(all: &mut Change, key: String, before: Option<&str>, after: Option<&
 /// shown.
 fn combine_moves(steps: &[&Change]) -> Change {
     let mut all = Change { before: BTreeMap::new(), after: BTreeMap::new(), ..steps[0].clone() };
-    let topics =
-        BTreeSet::from_iter(steps.iter().filter(|step| step.action == action::REASSIGN).map(|step| step.name.as_str()));
-    let only_throttles = steps.iter().all(|step| step.action == action::ALTER);
+    let reassignments = steps.iter().filter(|step| step.known_action() == Some(Action::Reassign));
+    let topics = BTreeSet::from_iter(reassignments.map(|step| step.name.as_str()));
+    let only_throttles = steps.iter().all(|step| step.known_action() == Some(Action::Alter));
     for step in steps {
         for (key, before, after) in step.differences() {
             if only_throttles {
                 add_step(&mut all, format!("{} {} {key}", step.kind, step.name), before, after);
-            } else if step.action == action::REASSIGN {
+            } else if step.known_action() == Some(Action::Reassign) {
                 add_step(&mut all, format!("{} {key}", step.name), before, after);
             } else if let Some(rate) = after.filter(|_| key.ends_with(".rate")) {
                 all.after.insert("(throttle)".to_owned(), format!("{rate} bytes/s"));
@@ -215,6 +216,7 @@ fn combine_moves(steps: &[&Change]) -> Change {
 
 #[cfg(test)]
 mod tests {
+    use activity_reports::changes::outcome;
     use runtime::Random;
 
     use super::*;

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use activity_reports::changes::{Change, outcome};
+use activity_reports::changes::{Change, Outcome};
 use types::TimestampMs;
 
 const MAX_QUEUED_BYTES: usize = 8 << 20;
@@ -51,7 +51,7 @@ impl Queue {
     /// Adds a change whose texts `Change::shorten` has cut, so that it fits into one report. At a limit, the first one
     /// that is dropped leaves a gap: an entry which marks that changes are missing.
     pub(super) fn push(&mut self, change: Change) {
-        if change.outcome != outcome::DENIED {
+        if change.known_outcome() != Some(Outcome::Denied) {
             return self.push_within(change, MAX_QUEUED_BYTES);
         }
 
@@ -128,7 +128,7 @@ impl Queue {
 mod tests {
     use std::collections::BTreeSet;
 
-    use activity_reports::changes::kind;
+    use activity_reports::changes::{kind, outcome};
     use runtime::Random;
 
     use super::*;

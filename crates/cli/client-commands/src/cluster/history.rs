@@ -1,7 +1,7 @@
 //! `vltava cluster history`: who changed what, and who tried to.
 
-use activity::history::{self, Change, ChangeQuery, export, kind, outcome};
-use activity_reports::changes::HIDDEN;
+use activity::history::{self, Change, ChangeQuery, export, kind};
+use activity_reports::changes::{HIDDEN, Outcome};
 use clap::Args;
 use terminal::exit::Failure;
 use terminal::output::{Report, time};
@@ -175,7 +175,7 @@ fn print(report: &mut Report, change: &Change) {
     }
 
     let mut line = format!("{at}  ");
-    if change.outcome != outcome::DONE {
+    if change.known_outcome() != Some(Outcome::Done) {
         line += &format!("{}: ", change.outcome.to_uppercase());
     }
     line += &format!("{} {} {}", change.action, change.kind, change.name);

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use activity_reports::DAY_MS;
-use activity_reports::changes::{Change, action, kind, outcome};
+use activity_reports::changes::{Action, Change, Outcome, action, kind, outcome};
 use types::TimestampMs;
 
 /// One user's daily budget in each `Class` but the gaps.
@@ -45,13 +45,13 @@ enum Class {
 
 impl Class {
     fn of(change: &Change) -> Class {
-        match change.action.as_str() {
+        match change.known_action() {
             _ if change.is_gap() && change.reported_by.is_some() => Class::Gaps,
-            _ if change.outcome == outcome::DENIED => Class::Denied,
-            action::LOG_IN | action::READ_RECORDS => Class::Access,
+            _ if change.known_outcome() == Some(Outcome::Denied) => Class::Denied,
+            Some(Action::LogIn | Action::ReadRecords) => Class::Access,
             // Only the change of a group's offsets has a `topic`.
             _ if change.topic.is_some() => Class::Offsets,
-            action::DELETE => Class::Deletions,
+            Some(Action::Delete) => Class::Deletions,
             _ => Class::Other,
         }
     }
@@ -193,7 +193,7 @@ fn count(sums: &mut BTreeMap<String, Sum>, user: &str, change: &Change, due_ms: 
     // The action of a gap is its cause, which is free text, so all gaps get one verb.
     let verb = match change.action.as_str() {
         _ if change.is_gap() => "mark",
-        _ if change.outcome == outcome::DENIED => "denied",
+        _ if change.known_outcome() == Some(Outcome::Denied) => "denied",
         action => action,
     };
 

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicBool;
 
-use activity_reports::changes::{Change, Heartbeat, action};
+use activity_reports::changes::{Action, Change, Heartbeat};
 use parking_lot::Mutex;
 use runtime::Clock;
 use tokio::sync::Notify;
@@ -217,7 +217,7 @@ impl Changes {
         let sums = state.budgets.take_sums(due_ms, now_ms);
         // A `SUM_UP` entry counts omitted changes, which need a gap. The other sums are those of `count_routine`, for
         // requests that are only ever counted.
-        if sums.iter().any(|sum| sum.action == action::SUM_UP) {
+        if sums.iter().any(|sum| sum.known_action() == Some(Action::SumUp)) {
             self.push_gap(state, SUMMED_UP, now_ms);
         }
         for sum in sums {
@@ -286,7 +286,7 @@ impl Changes {
 #[cfg(test)]
 mod tests {
     use activity_reports::DAY_MS;
-    use activity_reports::changes::outcome;
+    use activity_reports::changes::{action, outcome};
 
     use super::super::budgets::{SERVICE_BYTES_PER_DAY, USER_BYTES_PER_DAY};
     use super::*;

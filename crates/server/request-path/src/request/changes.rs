@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use activity_reports::changes::{Change, action, kind, outcome};
+use activity_reports::changes::{Action, Change, Kind, Outcome};
 use broker_state::node::Node;
 use config::key;
 use parking_lot::Mutex;
@@ -247,22 +247,23 @@ impl PendingChanges {
 
         // An earlier attempt may have applied the change, whatever error the last one got.
         let outcome = if code != 0 && self.is_repeated() {
-            Some(outcome::UNCONFIRMED)
+            Some(Outcome::Unconfirmed)
         } else {
             outcome_of(ErrorCode::from_code(code))
         };
         let Some(outcome) = outcome else { return };
         // An alteration without keys changes nothing, unless it replaces the whole configuration.
-        let is_empty = change.action == action::ALTER && change.before.is_empty() && change.after.is_empty();
-        if outcome == outcome::DONE && is_empty && !change.replaces_all {
+        let is_empty =
+            change.known_action() == Some(Action::Alter) && change.before.is_empty() && change.after.is_empty();
+        if outcome == Outcome::Done && is_empty && !change.replaces_all {
             return;
         }
 
         let Change { at_ms, user, address, client, reported_by, claimed_user, .. } = self.caller.clone();
         // A change that may have taken effect, and that affects the history itself, is followed by an entry that says
         // so.
-        let gap = gap_of(&change).filter(|_| outcome != outcome::DENIED);
-        let outcome = outcome.to_owned();
+        let gap = gap_of(&change).filter(|_| outcome != Outcome::Denied);
+        let outcome = outcome.as_str().to_owned();
         self.add(Change { at_ms, user, address, client, reported_by, claimed_user, outcome, ..change });
         if let Some(cause) = gap {
             self.add(Change::gap(cause, at_ms));
@@ -290,13 +291,16 @@ impl Drop for PendingChanges {
 fn gap_of(change: &Change) -> Option<&'static str> {
     let key = key!("vltava.history.enable");
     match change.after.get(key) {
-        _ if change.kind == kind::TOPIC && change.name == CHANGE_HISTORY && change.action == action::DELETE => {
+        _ if change.known_kind() == Some(Kind::Topic)
+            && change.name == CHANGE_HISTORY
+            && change.known_action() == Some(Action::Delete) =>
+        {
             Some("the earlier history was deleted")
         }
-        _ if change.kind == kind::BROKER && change.action == action::UNREGISTER => {
+        _ if change.known_kind() == Some(Kind::Broker) && change.known_action() == Some(Action::Unregister) => {
             Some("a node was removed; if it had crashed, its last changes may be missing")
         }
-        _ if change.kind != kind::BROKER && change.kind != kind::CLUSTER => None,
+        _ if !matches!(change.known_kind(), Some(Kind::Broker | Kind::Cluster)) => None,
         // The value before may be out of date, so it decides nothing.
         Some(value) if value.trim().eq_ignore_ascii_case("true") => {
             Some("the history may have been off before this time")
@@ -312,10 +316,10 @@ fn gap_of(change: &Change) -> Option<&'static str> {
 
 /// The outcome that the history of changes shows for a change with this error code. `None` means that it gets no
 /// entry: the error is an ordinary one that is known to come before any change.
-fn outcome_of(code: ErrorCode) -> Option<&'static str> {
+fn outcome_of(code: ErrorCode) -> Option<Outcome> {
     use ErrorCode as E;
     match code {
-        E::None => Some(outcome::DONE),
+        E::None => Some(Outcome::Done),
         E::TopicAuthorizationFailed
         | E::GroupAuthorizationFailed
         | E::ClusterAuthorizationFailed
@@ -323,7 +327,7 @@ fn outcome_of(code: ErrorCode) -> Option<&'static str> {
         | E::DelegationTokenAuthorizationFailed
         | E::DelegationTokenOwnerMismatch
         | E::DelegationTokenRequestNotAllowed
-        | E::PolicyViolation => Some(outcome::DENIED),
+        | E::PolicyViolation => Some(Outcome::Denied),
 
         // The request is invalid.
         E::InvalidRequest
@@ -375,12 +379,14 @@ fn outcome_of(code: ErrorCode) -> Option<&'static str> {
 
         // The change may have taken effect. For example, a controller, a coordinator or a leader that loses its role
         // may have appended it before.
-        _ => Some(outcome::UNCONFIRMED),
+        _ => Some(Outcome::Unconfirmed),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use activity_reports::changes::kind;
+
     use super::*;
 
     #[test]

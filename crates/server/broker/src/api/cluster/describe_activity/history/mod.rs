@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use activity_reports::changes::{Change, ChangePage, ChangeQuery, HIDDEN, Values, action, kind, split_sum_key};
+use activity_reports::changes::{Action, Change, ChangePage, ChangeQuery, HIDDEN, Kind, Values, action, split_sum_key};
 use batch::{BatchView, Records};
 use config::key;
 use metadata::ConfigResource;
@@ -154,16 +154,16 @@ fn read_batch(
 /// `only_principal`, all other authors are hidden. `would_allow` checks the ACLs without counting a denial.
 fn visible_part(context: &Context, mut change: Change, only_principal: Option<&str>) -> Option<Change> {
     let connector_group = format!("connect-{}", change.name);
-    let resource = match change.kind.as_str() {
+    let resource = match change.known_kind() {
         // A gap is an entry which says that changes may be missing. Every caller sees it, but not always the principal
         // that has reported it.
-        kind::GAP if only_principal.is_some() => return Some(Change { reported_by: None, ..change }),
-        kind::GAP => return Some(change),
-        kind::TOPIC => Resource::topic(&change.name),
-        kind::GROUP => Resource::group(&change.name),
+        Some(Kind::Gap) if only_principal.is_some() => return Some(Change { reported_by: None, ..change }),
+        Some(Kind::Gap) => return Some(change),
+        Some(Kind::Topic) => Resource::topic(&change.name),
+        Some(Kind::Group) => Resource::group(&change.name),
         // As in Connect's REST API, the group `connect-NAME` stands for the connector, and Alter on the cluster also
         // gives access to it.
-        kind::CONNECTOR if !context.would_allow(Operation::Alter, Resource::CLUSTER) => {
+        Some(Kind::Connector) if !context.would_allow(Operation::Alter, Resource::CLUSTER) => {
             Resource::group(&connector_group)
         }
         _ => Resource::CLUSTER,
@@ -175,18 +175,19 @@ fn visible_part(context: &Context, mut change: Change, only_principal: Option<&s
 
     // Describe is enough for the values of offsets, ACLs, credentials and schemas, as in the APIs that list them. A
     // change of a group's offsets is one that has a `topic`.
-    let is_group_deletion = change.kind == kind::GROUP && change.action == action::DELETE;
+    let is_group_deletion = change.known_kind() == Some(Kind::Group) && change.known_action() == Some(Action::Delete);
     let needs_only_describe =
-        change.topic.is_some() || matches!(change.kind.as_str(), kind::ACL | kind::USER | kind::SCHEMA);
+        change.topic.is_some() || matches!(change.known_kind(), Some(Kind::Acl | Kind::User | Kind::Schema));
     // A mirror's values name topics, so they need Alter on the cluster.
-    let for_values = if change.kind == kind::MIRROR { Operation::Alter } else { Operation::DescribeConfigs };
+    let for_values =
+        if change.known_kind() == Some(Kind::Mirror) { Operation::Alter } else { Operation::DescribeConfigs };
     if is_group_deletion {
         // The keys of a deleted group's offsets start with their topic.
         change.before.retain(|key, _| may_describe_topic(key.split(':').next().unwrap_or_default()));
     } else if change.is_sum() {
         // A sum is an entry that only counts requests which have no entry of their own.
         change.after = visible_sums(context, change.after);
-    } else if change.kind == kind::CLUSTER && change.action.starts_with(action::ELECT) {
+    } else if change.known_kind() == Some(Kind::Cluster) && change.action.starts_with(action::ELECT) {
         // The keys of an election's values are topic names.
         change.after.retain(|topic, _| may_describe_topic(topic));
     } else if !needs_only_describe && !context.would_allow(for_values, resource) {

@@ -8,7 +8,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use activity_reports::changes::{Change, Heartbeat, action, kind, outcome};
+use activity_reports::changes::{Action, Change, Heartbeat, Kind, Outcome, kind, outcome};
 use broker_state::activity::shortened;
 use request_path::request::Context;
 use security::{Operation, Resource};
@@ -117,14 +117,14 @@ fn add_reported(context: &Context, json: &str) -> Result<(), ErrorCode> {
 
 /// Whether the change is a login or a read of records in the console, which any caller may report for itself.
 fn is_access(change: &Change) -> bool {
-    matches!(change.action.as_str(), action::LOG_IN | action::READ_RECORDS)
+    matches!(change.known_action(), Some(Action::LogIn | Action::ReadRecords))
 }
 
 /// Whether a service may report this kind of change. Brokers record the other kinds themselves, unless a service has
 /// denied the request.
 fn is_valid(change: &Change) -> bool {
-    let is_of_service = matches!(change.kind.as_str(), kind::SCHEMA | kind::CONNECTOR | kind::GAP);
-    let is_denial = change.outcome == outcome::DENIED && kind::ALL.contains(&change.kind.as_str());
+    let is_of_service = matches!(change.known_kind(), Some(Kind::Schema | Kind::Connector | Kind::Gap));
+    let is_denial = change.known_outcome() == Some(Outcome::Denied) && change.known_kind().is_some();
     (is_of_service || is_denial || is_access(change)) && change.id.len() + change.outcome.len() <= MAX_ID_BYTES
 }
 
@@ -138,7 +138,7 @@ fn of_access(context: &Context, reported: Change) -> Change {
 
     // The broker decides the outcome of a read from the caller's own ACLs.
     let mut outcome = outcome::DONE;
-    if entry.action == action::LOG_IN {
+    if entry.known_action() == Some(Action::LogIn) {
         kind::USER.clone_into(&mut entry.kind);
         entry.name.clone_from(&entry.user);
     } else if !context.would_allow(Operation::Read, Resource::topic(&entry.name)) {
