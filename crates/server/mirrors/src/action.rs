@@ -11,6 +11,8 @@ pub enum Action {
     Origins,
     /// `vltava apply` asks which passwords the source had.
     Passwords,
+    /// A service asks which mirror maintains a topic.
+    Owner,
     Describe,
     Create,
     Alter,
@@ -35,6 +37,7 @@ impl Action {
         let action = match request.action.as_str() {
             "origins" => Action::Origins,
             "passwords" => Action::Passwords,
+            "owner" => Action::Owner,
             "describe" => Action::Describe,
             "create" => Action::Create,
             "alter" => Action::Alter,

@@ -22,7 +22,7 @@ use super::promote::Selection;
 use super::settings::{self, is_client_key, is_state_key};
 use super::source::{Source, SourceTopics, metadata_request};
 use super::topics::Plan;
-use super::view::{ACTIVE, PAUSED, PAUSED_MS, STOPPED, View, entry, of_topics, removal, setting};
+use super::view::{ACTIVE, MirrorState, PAUSED, PAUSED_MS, View, entry, of_topics, removal, setting};
 use super::watch::{About, DISMISSED_LAG, Problem};
 use super::{
     METADATA_TIMEOUT, Mirrors, Result, acls, cleanup, failback, holes, invalid, leftovers, rejoin, source_groups,
@@ -109,7 +109,7 @@ impl Mirrors {
                 self.dismiss(&mut view, request).await?;
                 response.mirrors.push(self.describe(name).await);
             }
-            _ if view.state() == STOPPED => {
+            _ if view.state() == MirrorState::Stopped => {
                 return Err(invalid(format!(
                     "mirror {name} is stopped: delete it, or run `vltava mirrors rejoin {name}`"
                 )));
@@ -118,13 +118,17 @@ impl Mirrors {
             Some(Action::Resume) => return Box::pin(self.resume(view, request)).await,
             Some(Action::Pause) => {
                 // A repeated pause keeps the time of the first one.
-                let since = (view.state() != PAUSED).then(|| setting(PAUSED_MS, Some(&self.now_ms().to_string())));
+                let since =
+                    (view.state() != MirrorState::Paused).then(|| setting(PAUSED_MS, Some(&self.now_ms().to_string())));
                 let settings = since.into_iter().chain([setting(key::STATE, Some(PAUSED))]).collect();
                 let validate_only = request.dry_run;
                 self.update(&mut view, MirrorUpdate { settings, validate_only, ..Default::default() }).await?;
                 response.mirrors.push(self.describe(name).await);
             }
-            None => return Err(Refusal::new(ErrorCode::InvalidRequest, "unknown mirror action: upgrade the brokers")),
+            // The request handler responds to `Owner` itself, so that action does not get here.
+            Some(Action::Owner) | None => {
+                return Err(Refusal::new(ErrorCode::InvalidRequest, "unknown mirror action: upgrade the brokers"));
+            }
         }
         Ok(response)
     }
@@ -148,7 +152,9 @@ impl Mirrors {
             // A switched topic's lag counts the records that stayed behind at the source. Only a lag above the stored
             // one raises the condition again. The `""` stands for the mirror's state, which does not affect the lag.
             if topic.stored.state() == TopicState::Stopped {
-                let lag = describe_topic(topic, "", &status).lag_records.max(topic.stored.number(DISMISSED_LAG));
+                let lag = describe_topic(topic, MirrorState::Active, &status)
+                    .lag_records
+                    .max(topic.stored.number(DISMISSED_LAG));
                 updates.push(topic.update(vec![entry(DISMISSED_LAG, lag)]));
             }
         }
@@ -181,9 +187,11 @@ impl Mirrors {
     /// Includes the topics whose failure only their leaders know so far.
     async fn retry_failed(&self, view: &View) -> Vec<wire::mirror_update::Topic> {
         let status = self.status(view).await;
-        // With `""` for the mirror's state, a topic shows its own state even while the mirror is paused.
-        let failed =
-            view.topics.values().filter(|topic| describe_topic(topic, "", &status).state == TopicState::Failed.name());
+        // With `Active` for the mirror's state, a topic shows its own state even while the mirror is paused.
+        let failed = view
+            .topics
+            .values()
+            .filter(|topic| describe_topic(topic, MirrorState::Active, &status).state == TopicState::Failed.name());
         let updates = failed.map(|topic| {
             // `REMOVES` is set until a topic has finished the truncation with which it joins the mirror.
             let state =
@@ -299,8 +307,9 @@ impl Mirrors {
         response.notes.extend(leftovers::describe_topics(&view, &leftover_topics, mirror_exists));
 
         stored.insert(key::SOURCE_CLUSTER.into(), source.cluster_id.clone());
-        let keeps_state = action == Some(Action::Alter) || (action == Some(Action::Rejoin) && view.state() == PAUSED);
-        let state = if keeps_state { view.state() } else { ACTIVE };
+        let keeps_state =
+            action == Some(Action::Alter) || (action == Some(Action::Rejoin) && view.state() == MirrorState::Paused);
+        let state = if keeps_state { view.state_name() } else { ACTIVE };
         stored.insert(key::STATE.into(), state.into());
         response.mirrors.push(Mirror {
             name: view.name.clone(),

@@ -14,7 +14,7 @@ use types::{Backoff, ErrorCode, NO_EPOCH, SharedSort, Str};
 use super::copy::{Assigned, Progress, Stop, check_identity};
 use super::fetcher::Fetcher;
 use super::source::{Source, SourceTopics};
-use super::view::{ACTIVE, View};
+use super::view::{MirrorState, View};
 use super::{Mirrors, Running};
 
 /// A deposed source leader can keep responding without errors, so the metadata is also read periodically.
@@ -136,7 +136,10 @@ fn led_partitions(mirrors: &Mirrors, running: &Running, view: &View) -> Vec<Assi
             all.insert(key.clone(), (local.id(), progress.clone()));
             // Copied batches keep the source's leader epochs, so the copy waits until the controller has raised the
             // local epoch above those. A partition that is not fetched still keeps its progress, for the reports.
-            if view.state() == ACTIVE && epoch >= topic.stored.first_local_epoch() && !progress.lock().has_failed {
+            if view.state() == MirrorState::Active
+                && epoch >= topic.stored.first_local_epoch()
+                && !progress.lock().has_failed
+            {
                 led.push(Assigned::new(key, partition, local.clone(), epoch, &topic.stored, progress));
             }
         }

@@ -18,7 +18,7 @@ use wire::mirror_update::Topic as TopicUpdate;
 
 use super::source::Source;
 use super::sync::{Rounds, same_topics};
-use super::view::{LocalTopic, View, names_of, of_topics, removal};
+use super::view::{LocalTopic, MirrorState, View, names_of, of_topics, removal};
 use super::watch::{About, Problem};
 use super::{Mirrors, Result, Running, configs, unavailable};
 
@@ -79,7 +79,7 @@ pub(super) fn suspension_cause(topics: &[LocalTopic]) -> String {
 pub(super) fn suspension_warning(view: &View) -> Option<Str> {
     let topics = Some(suspended(view)).filter(|topics| !topics.is_empty())?;
     // Without the flag, the command would switch the other topics too.
-    let flag = if view.state() == super::view::STOPPED { "" } else { " --topics TOPICS" };
+    let flag = if view.state() == MirrorState::Stopped { "" } else { " --topics TOPICS" };
     let command = format!("vltava mirrors failover {}{flag} --accept-retention", view.name);
     Some(format!("{}: check the configs, then run `{command}`", suspension_cause(&topics)).into())
 }

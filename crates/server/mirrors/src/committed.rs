@@ -23,7 +23,7 @@ use super::assign::leader_of;
 use super::copy::{Assigned, Stop, missed_tombstones};
 use super::fetcher::{exchange, max_bytes_by_rate, records_of};
 use super::source::{self, EARLIEST, LATEST, REQUEST_TIMEOUT, Source};
-use super::view::ACTIVE;
+use super::view::MirrorState;
 use super::{Mirrors, Running};
 
 const READ_BYTES: u32 = 1 << 20;
@@ -275,7 +275,9 @@ impl<'a> Logs<'a> {
     fn check_active(&self) -> Result<(), Stop> {
         let image = self.mirrors.image();
         let resource = settings_resource(&self.running.name);
-        let is_active = image.config(&resource, key::STATE).is_some_and(|state| state.as_str() == ACTIVE)
+        let is_active = image
+            .config(&resource, key::STATE)
+            .is_some_and(|state| MirrorState::named(state.as_str()) == MirrorState::Active)
             && image.mirrored_topic(&self.copy.key.0).is_some_and(|topic| topic.state() == TopicState::Mirroring)
             && self.copy.partition.check_leader(self.copy.epoch).is_ok();
         if is_active { Ok(()) } else { Err(retry("a pause or a change of leader has interrupted the check")) }

@@ -6,7 +6,7 @@ use types::{NO_OFFSET, Offset, Str};
 use wire::mirror_response::{Mirror, Partition, Setting, Topic};
 
 use super::gather::Gathered;
-use super::view::{LocalTopic, PAUSED, View};
+use super::view::{LocalTopic, MirrorState, PAUSED, View};
 use super::{Key, cleanup, holes, settings};
 
 /// Describes a mirror for `vltava mirrors describe`. `status` has the merged reports of the brokers.
@@ -21,7 +21,7 @@ pub(super) fn describe(view: &View, status: &Gathered) -> Mirror {
     // they have failed over with configs that the source has not confirmed.
     let mut mirror = Mirror {
         name: view.name.clone(),
-        state: view.state().into(),
+        state: view.state_name().into(),
         source_cluster_id: view.stored.get(key::SOURCE_CLUSTER).cloned().unwrap_or_default(),
         settings: shown
             .map(|(name, value)| Setting { value: settings::shown(&name, &value).into(), name, ..Setting::default() })
@@ -50,9 +50,9 @@ pub(super) fn divergence(topic: &LocalTopic, status: &Gathered) -> Vec<Offset> {
     if is_new { found } else { topic.stored.offsets(key::DIVERGED_AT) }
 }
 
-/// Describes one topic. `mirror_state` matters only if it is `paused`, so an empty one shows the topic's own state. An
+/// Describes one topic. `mirror_state` matters only if it is `Paused`, so `Active` shows the topic's own state. An
 /// offset or a lag that is not known is -1.
-pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Gathered) -> Topic {
+pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: MirrorState, status: &Gathered) -> Topic {
     // `stored` is the topic's mirror state in the metadata. A key is the topic's name and a partition's number.
     // `leaders` has the report of each partition's leader in this cluster, if there is one.
     let stored = &topic.stored;
@@ -109,7 +109,7 @@ pub(super) fn describe_topic(topic: &LocalTopic, mirror_state: &str, status: &Ga
     let error = troubled.map(|leader| Str::from(format!("partition {}: {}", leader.partition, leader.error)));
     let (state, error) = match stored.state() {
         TopicState::Mirroring if troubled.is_some_and(|leader| leader.has_failed) => (TopicState::Failed.name(), error),
-        TopicState::Mirroring if mirror_state == PAUSED => (PAUSED, None),
+        TopicState::Mirroring if mirror_state == MirrorState::Paused => (PAUSED, None),
         TopicState::Mirroring if error.is_some() => ("stalled", error),
         TopicState::Mirroring if leaders.contains(&None) => {
             ("stalled", Some("a partition has no leader: run `vltava cluster health`".into()))

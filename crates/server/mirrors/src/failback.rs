@@ -26,7 +26,7 @@ use super::rejoin::{self, FormerCopy};
 use super::source::{EARLIEST, Source, SourceTopics};
 use super::topics::Plan;
 use super::uncopied::conflict;
-use super::view::{LocalTopic, View, entry, offset_entries};
+use super::view::{LocalTopic, MirrorState, View, entry, offset_entries};
 use super::{Key, Mirrors, Result};
 
 /// Whether the source has taken over one of the mirror's topics from this cluster, whose id is `cluster_id`.
@@ -73,7 +73,7 @@ impl Mirrors {
         });
         // A stopped topic is described from its stored state alone, so the mirror's state and the reports are empty.
         let topics = stopped.map(|(topic, stored)| {
-            describe_topic(&LocalTopic { image: topic.clone(), stored }, "", &Gathered::default())
+            describe_topic(&LocalTopic { image: topic.clone(), stored }, MirrorState::Active, &Gathered::default())
         });
         Mirror { topics: topics.collect(), ..Mirror::default() }
     }
@@ -116,7 +116,8 @@ impl Mirrors {
                 .filter(|former| may_rejoin && origin.is_none_or(|origin| former.is_later_than(origin)));
             // A stopped topic is described from its stored state alone, so the mirror's state and the reports are
             // empty.
-            let own_origin = former.as_ref().map(|former| describe_topic(&former.topic, "", &Gathered::default()));
+            let own_origin =
+                former.as_ref().map(|former| describe_topic(&former.topic, MirrorState::Active, &Gathered::default()));
             let origin = own_origin.as_ref().or(origin);
 
             // The common end is where that copy ended, and the source must have all records up to it. An end offset

@@ -15,7 +15,7 @@ use types::{Backoff, LeaderEpoch, Offset, Str, TimestampMs};
 
 use super::copy::{Assigned, Stop};
 use super::source::Source;
-use super::view::{ACTIVE, LocalTopic, View, entry, of_topics, removal};
+use super::view::{LocalTopic, MirrorState, View, entry, of_topics, removal};
 use super::{Mirrors, Result, Running, compare, unavailable};
 
 /// The key of a mark is this and the partition's number.
@@ -121,7 +121,7 @@ fn led(mirrors: &Mirrors, running: &Running, view: &View, topics: &[LocalTopic])
         Some(Assigned::new(key, local.partition(number)?, local, epoch, &topic.stored, progress))
     };
     // Nothing is compared while the mirror is paused.
-    let topics = topics.iter().filter(|_| view.state() == ACTIVE);
+    let topics = topics.iter().filter(|_| view.state() == MirrorState::Active);
     topics.flat_map(|topic| marked(topic).filter_map(move |number| assigned(topic, number))).collect()
 }
 

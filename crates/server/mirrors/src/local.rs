@@ -21,7 +21,7 @@ use super::discard::DISCARD;
 use super::reach::REACH;
 use super::resets::RESETS;
 use super::share_groups::{CARRY, CARRY_FINAL, DELETE_SHARES, LIST_SHARES};
-use super::view::STOPPED;
+use super::view::MirrorState;
 use super::{METADATA_TIMEOUT, Mirrors, Result, Running, gaps, invalid, unavailable, uncopied};
 
 /// Report the replicas of the topics. `committed_end` is the offset at which a failed one has diverged.
@@ -246,7 +246,7 @@ impl Mirrors {
             let mirror = ("mirror", running.name.as_str());
             page.counter("vltava_mirror_bytes_total", &[mirror], running.bytes.load(Ordering::Relaxed));
             // Topics that the mirror selects but could not add count as failed.
-            let uncopied = if view.state() == STOPPED { 0 } else { uncopied::count(&view) };
+            let uncopied = if view.state() == MirrorState::Stopped { 0 } else { uncopied::count(&view) };
             let failed = view.topics_in(TopicState::Failed).len() + uncopied;
             page.gauge("vltava_mirror_failed_topics", &[mirror], failed as f64);
             if let Some(age) = running.sync.lock().age() {

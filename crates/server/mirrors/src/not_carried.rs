@@ -16,7 +16,7 @@ use types::Str;
 use super::Mirrors;
 use super::group_state::{CONFIG_ERROR, LACKS_OFFSETS, OMITTED_TOPICS, REJECTED_KEY};
 use super::patterns::Patterns;
-use super::view::{LocalTopic, STOPPED, View};
+use super::view::{LocalTopic, MirrorState, View};
 
 /// Keeps the conditions of one mirror raised at its coordinator.
 pub(super) async fn watch(mirrors: Arc<Mirrors>, name: Str) {
@@ -26,7 +26,7 @@ pub(super) async fn watch(mirrors: Arc<Mirrors>, name: Str) {
         let changed = mirrors.next_image();
         let image = mirrors.image();
         let has_groups = mirrors.is_coordinator(&image) && image.mirrored_groups(&name).next().is_some();
-        let view = has_groups.then(|| View::of(image, &name)).filter(|view| view.state() != STOPPED);
+        let view = has_groups.then(|| View::of(image, &name)).filter(|view| view.state() != MirrorState::Stopped);
         // `set` also clears all other conditions, so an empty list clears everything.
         raiser.set(view.map(|view| conditions(&view)).unwrap_or_default());
         changed.await;

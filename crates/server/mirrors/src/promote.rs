@@ -21,7 +21,9 @@ use super::patterns::Patterns;
 use super::resets::RESETS;
 use super::source::{EARLIEST, Source};
 use super::sync::{LAST_CONTACT_TIMEOUT, last_round, same_topics};
-use super::view::{LocalTopic, PAUSED, STOPPED, View, entry, names_of, of_topics, offset_entries, removal, setting};
+use super::view::{
+    LocalTopic, MirrorState, STOPPED, View, entry, names_of, of_topics, offset_entries, removal, setting,
+};
 use super::{
     Key, Mirrors, Result, acls, cleanup, failback, gaps, invalid, leftovers, passwords, rejoin, source_groups, topics,
     uncopied,
@@ -83,7 +85,7 @@ impl Mirrors {
         let mut source = is_planned.then(|| self.source(&view.name, &view.stored)).transpose()?;
         let mut response = MirrorResponse::default();
         // A switch of all topics also stops the mirror, so that it adds no further ones.
-        let stops_mirror = selection.0.is_none() && view.state() != STOPPED;
+        let stops_mirror = selection.0.is_none() && view.state() != MirrorState::Stopped;
         // This turns false if a failover's last attempt to reach the source fails, which spares a second attempt below.
         let mut source_may_respond = true;
 
@@ -118,8 +120,9 @@ impl Mirrors {
                 }
             };
 
-            // With an empty mirror state, a topic shows its own state even while the mirror is paused.
-            let described = selection.pending(&view).into_iter().map(|topic| describe_topic(&topic, "", &status));
+            // With `Active` for the mirror's state, a topic shows its own state even while the mirror is paused.
+            let described =
+                selection.pending(&view).into_iter().map(|topic| describe_topic(&topic, MirrorState::Active, &status));
             for name in described.filter(|topic| topic.state == TopicState::Failed.name()).map(|topic| topic.name) {
                 let note =
                     format!("topic {name} has failed, so it may lack more of the source's records than its lag shows");
@@ -260,7 +263,7 @@ impl Mirrors {
     /// The update that puts these topics into the state `Stopping`, and records the source's end offsets and the lag.
     fn stopping(&self, topics: &[LocalTopic], status: &Gathered, is_planned: bool) -> MirrorUpdate {
         let updates = topics.iter().map(|topic| {
-            let described = describe_topic(topic, "", status);
+            let described = describe_topic(topic, MirrorState::Active, status);
             let ends: Vec<Offset> = described.partitions.iter().map(|partition| partition.source_end_offset).collect();
             let mut entries = offset_entries(key::SOURCE_ENDS, &ends);
             // `divergence` has, by partition, the offset from which the source may have other records than the copy.
@@ -293,7 +296,7 @@ impl Mirrors {
         request: &MirrorRequest,
         response: &mut MirrorResponse,
     ) -> Result<Gathered> {
-        if view.state() == PAUSED {
+        if view.state() == MirrorState::Paused {
             return Err(invalid(format!("the mirror is paused: run `vltava mirrors resume {}` first", view.name)));
         }
 
@@ -321,7 +324,7 @@ impl Mirrors {
 
         // Each topic must have caught up, and be idle at the source.
         for topic in &pending {
-            let described = describe_topic(topic, "", &status);
+            let described = describe_topic(topic, MirrorState::Active, &status);
             if described.state == TopicState::Failed.name() {
                 return Err(invalid(format!("topic {} has failed: {}", described.name, described.error)));
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use types::NodeId;
 
 use super::gather::task;
-use super::view::{ACTIVE, View};
+use super::view::{MirrorState, View};
 use super::watch::About;
 use super::{Mirrors, Result, Running, source, unavailable};
 
@@ -29,7 +29,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>) {
         // The view is the mirror's state in the cluster's metadata. A mirror that is not active, such as a paused one,
         // needs no witnesses.
         let view = misses_source(&running).then(|| mirrors.view(&running.name));
-        let Some(view) = view.filter(|view| view.state() == ACTIVE) else {
+        let Some(view) = view.filter(|view| view.state() == MirrorState::Active) else {
             running.witnesses.lock().clear();
             continue;
         };

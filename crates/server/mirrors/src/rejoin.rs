@@ -19,7 +19,7 @@ use super::discard::REHEARSAL_MS;
 use super::gather::Gathered;
 use super::patterns::Patterns;
 use super::source::{Source, SourceTopics};
-use super::view::{LocalTopic, REWOUND_MS, STOPPED, View, entry, offset_entries};
+use super::view::{LocalTopic, MirrorState, REWOUND_MS, View, entry, offset_entries};
 use super::{Key, Result, configs, invalid, switched};
 
 /// The key that marks a topic whose failover is a rehearsal.
@@ -61,12 +61,12 @@ pub(super) fn release(view: &mut View, request: &MirrorRequest) -> Result<BTreeS
         let deleted = view.stored.keys().filter_map(|key| key.strip_prefix(switched::PREFIX)).map(Str::from);
         let deleted = deleted.filter(|name| !view.topics.contains_key(name));
         names = all.chain(deleted).filter(|name| patterns.matches(name)).collect();
-    } else if names.is_empty() && view.state() == STOPPED {
+    } else if names.is_empty() && view.state() == MirrorState::Stopped {
         names = all.collect();
     }
 
     // A stopped mirror without topics can still continue, so an empty selection is no error for it.
-    if names.is_empty() && (view.state() != STOPPED || !request.topics.is_empty()) {
+    if names.is_empty() && (view.state() != MirrorState::Stopped || !request.topics.is_empty()) {
         let mirror = &view.name;
         return Err(invalid(format!("no topic rejoins mirror {mirror}: name topics that were switched with --topics")));
     }

@@ -6,7 +6,7 @@ use metadata::image::mirror::TopicState;
 use wire::mirror_update::Setting;
 
 use super::rejoin::is_rehearsal;
-use super::view::{LocalTopic, STOPPED, View, setting};
+use super::view::{LocalTopic, MirrorState, View, setting};
 
 /// Precedes a topic's name.
 pub(super) const PREFIX: &str = "state.switched.";
@@ -23,6 +23,6 @@ pub(super) fn entry_for(topic: &LocalTopic) -> Setting {
 /// A rehearsed topic is going to return, and a stopped mirror adds no topics, so neither needs an entry.
 pub(super) fn missing_entries(view: &View) -> Vec<Setting> {
     let is_switched = |topic: &&LocalTopic| matches!(topic.stored.state(), TopicState::Stopping | TopicState::Stopped);
-    let topics = view.topics.values().filter(|_| view.state() != STOPPED).filter(is_switched);
+    let topics = view.topics.values().filter(|_| view.state() != MirrorState::Stopped).filter(is_switched);
     topics.filter(|topic| !is_rehearsal(&topic.stored) && !contains(view, &topic.image.name)).map(entry_for).collect()
 }

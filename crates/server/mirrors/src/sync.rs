@@ -27,7 +27,7 @@ use super::gather::{Gathered, task};
 use super::held_offsets::{Waiting, state_topics};
 use super::local::{CLAMP, COMMIT, STATUS};
 use super::source::{self, Source, SourceTopics};
-use super::view::{ACTIVE, LocalTopic, STOPPED, View, entry, of_topics, offset_entries};
+use super::view::{LocalTopic, MirrorState, View, entry, of_topics, offset_entries};
 use super::watch::{About, Problem};
 use super::{Key, Mirrors, Result, Running, acls, passwords, source_groups, tombstones, topics, uncopied};
 
@@ -129,7 +129,7 @@ pub(super) async fn run(mirrors: Arc<Mirrors>, running: Arc<Running>, mut source
         let result = round(&mirrors, &running, &mut source, if is_full { Scope::All } else { Scope::Topics }).await;
         was_cut_short = result.as_ref().is_err_and(|error| error.code == ErrorCode::InvalidUpdateVersion);
 
-        let is_active = mirrors.view(&running.name).state() == ACTIVE;
+        let is_active = mirrors.view(&running.name).state() == MirrorState::Active;
         let has_problem = {
             let mut status = running.sync.lock();
             // If `asked_at` is still set, the round has failed at its first request to the source.
@@ -156,7 +156,7 @@ async fn keep_offsets(mirrors: &Mirrors, running: &Running) {
     let mut topics = view.topics_in(TopicState::Failed);
     // The offsets of the other topics are at risk only if the last round has not copied them all.
     let omits_partitions = running.sync.lock().omits_partitions;
-    if view.state() != ACTIVE || omits_partitions || !running.sync.lock().problems.is_empty() {
+    if view.state() != MirrorState::Active || omits_partitions || !running.sync.lock().problems.is_empty() {
         topics.extend(view.topics_in(TopicState::Mirroring));
     }
     // These ranges contain every offset, so the clamp moves none.
@@ -219,13 +219,13 @@ async fn round(mirrors: &Mirrors, running: &Running, source: &mut Source, scope:
 
     // The patterns that match nothing, and the topics that the mirror selects but does not copy, are stored, so that a
     // failover can name them without the source. A round that adds topics stores the latter below, with their causes.
-    if view.state() != STOPPED {
+    if view.state() != MirrorState::Stopped {
         mirrors.store_unmatched(&mut view, "topics.include", &source.unmatched).await?;
-        if view.state() != ACTIVE || scope == Scope::Groups {
+        if view.state() != MirrorState::Active || scope == Scope::Groups {
             mirrors.store_uncopied(&mut view, &topics, &[]).await?;
         }
     }
-    if view.state() != ACTIVE {
+    if view.state() != MirrorState::Active {
         return Ok(Vec::new());
     }
 

@@ -7,7 +7,7 @@ use types::{Str, TimestampMs};
 use wire::mirror_update::Entry;
 
 use super::source::Source;
-use super::view::{ACTIVE, View, entry, names_of, of_topics, removal};
+use super::view::{MirrorState, View, entry, names_of, of_topics, removal};
 use super::{Mirrors, Result, configs};
 
 /// The value that was last seen at the source, if it has ever changed. It is `none` without compaction.
@@ -73,7 +73,7 @@ pub(super) fn checkpoint(stored: &MirroredTopic, complete_ms: TimestampMs) -> Op
 
 impl Mirrors {
     /// Records the changes of the source's tombstone retention for the topics whose configs the mirror does not copy at
-    /// present: those that have failed or are rewinding, and all mirroring ones unless the mirror is `ACTIVE`, as
+    /// present: those that have failed or are rewinding, and all mirroring ones unless the mirror is active, as
     /// during a pause. For the others, the copy of their configs records the changes. A rewinding topic is being
     /// truncated to the records that the source has too.
     ///
@@ -81,7 +81,7 @@ impl Mirrors {
     /// for it. `update` sends the changed entries to the controller.
     pub(super) async fn watch_tombstones(&self, source: &mut Source, view: &mut View) -> Result<()> {
         let mut topics = [TopicState::Failed, TopicState::Rewinding].map(|state| view.topics_in(state)).concat();
-        if view.state() != ACTIVE {
+        if view.state() != MirrorState::Active {
             topics.extend(view.topics_in(TopicState::Mirroring));
         }
         let found = configs::read(source, &names_of(&topics)).await?;

@@ -13,8 +13,30 @@ use wire::mirror_update::{Entry, Setting, Topic as TopicUpdate};
 
 use super::Key;
 
-/// The states of a mirror. A stopped one adds no more topics, and has switched all that it has: it has ended their
-/// copying, and made them writable.
+/// The state of a mirror.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum MirrorState {
+    Active,
+    Paused,
+    /// It adds no more topics, and has switched all that it has: it has ended their copying, and made them writable.
+    Stopped,
+    /// The mirror does not exist, or has a state of a later version.
+    Unknown,
+}
+
+impl MirrorState {
+    /// The state with this stored name.
+    pub(super) fn named(name: &str) -> MirrorState {
+        match name {
+            ACTIVE => MirrorState::Active,
+            PAUSED => MirrorState::Paused,
+            STOPPED => MirrorState::Stopped,
+            _ => MirrorState::Unknown,
+        }
+    }
+}
+
+/// The stored names of a mirror's states.
 pub(super) const ACTIVE: &str = "active";
 pub(super) const PAUSED: &str = "paused";
 pub(super) const STOPPED: &str = "stopped";
@@ -27,7 +49,9 @@ pub(super) const PAUSED_MS: &str = "state.paused.ms";
 
 /// Cheaper than building a [`View`], which lists the mirror's topics.
 pub(super) fn is_paused(image: &ClusterImage, name: &str) -> bool {
-    image.config(&settings_resource(name), key::STATE).is_some_and(|state| state.as_str() == PAUSED)
+    image
+        .config(&settings_resource(name), key::STATE)
+        .is_some_and(|state| MirrorState::named(state.as_str()) == MirrorState::Paused)
 }
 
 /// A mirror. One that does not exist has version 0.
@@ -66,7 +90,12 @@ impl View {
         }
     }
 
-    pub(super) fn state(&self) -> &str {
+    pub(super) fn state(&self) -> MirrorState {
+        MirrorState::named(self.state_name())
+    }
+
+    /// The stored text, which a response shows and an update keeps even if this version does not know it.
+    pub(super) fn state_name(&self) -> &str {
         self.stored.get(key::STATE).map_or("", Str::as_str)
     }
 

@@ -20,7 +20,7 @@ use super::describe::describe_topic;
 use super::gather::Gathered;
 use super::patterns::literal;
 use super::settings::LOCAL_PRINCIPALS;
-use super::view::{ACTIVE, FAILED_MS, LocalTopic, PAUSED, PAUSED_MS, STOPPED, View};
+use super::view::{FAILED_MS, LocalTopic, MirrorState, PAUSED_MS, View};
 use super::{Mirrors, Running, cleanup, gaps, holes, leftovers, passwords, reach, rejoin, source, uncopied};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -104,7 +104,7 @@ impl Mirrors {
         });
 
         let mut found = Found { view: &view, conditions: Vec::new(), cut_off };
-        if view.state() == ACTIVE {
+        if view.state() == MirrorState::Active {
             // These are the problems of the tasks that every broker runs, whether it is the coordinator or not.
             for problem in running.local_problems.lock().values() {
                 found.add_problem(problem);
@@ -151,7 +151,7 @@ impl Mirrors {
                 continue;
             } else if progress.has_failed {
                 add(of_topic(&MIRROR_FAILED, view, name, &cause()), true);
-            } else if view.state() != ACTIVE {
+            } else if view.state() != MirrorState::Active {
                 continue;
             } else if !progress.error.is_empty() {
                 let is_cut_off = found.cut_off.is_some() && source::is_unreachable(&progress.error);
@@ -219,7 +219,7 @@ impl Found<'_> {
         let view = self.view;
         // These conditions cannot pass without an operator, so they are announced at once.
         let mut lasting = Vec::new();
-        if view.state() == PAUSED {
+        if view.state() == MirrorState::Paused {
             let paused = MIRROR_PAUSED.because(MIRROR_PAUSED.usual_cause).mirror(&view.name);
             lasting.push(since(paused, view.stored.get(PAUSED_MS).map_or("", Str::as_str)));
         }
@@ -244,14 +244,14 @@ impl Found<'_> {
         lasting.extend(suspensions(view));
         // These users were deleted at the source, and still have their passwords here. A stopped mirror reports none:
         // after the switch this cluster's users are its own, and the switch's response has named them.
-        for user in passwords::deleted_users(view).iter().filter(|_| view.state() != STOPPED) {
+        for user in passwords::deleted_users(view).iter().filter(|_| view.state() != MirrorState::Stopped) {
             let principal = format!("User:{user}");
             let setting = format!("{LOCAL_PRINCIPALS}+={}", literal(&principal));
             let deleted = MIRROR_SYNC.because(leftovers::describe_deleted_user(user)).mirror(&view.name);
             lasting.push(altering(deleted.key(principal), &setting, "keep the user"));
         }
         // These are the mirror's patterns that have matched nothing at the source, each with its config key.
-        for (key, pattern) in uncopied::patterns(view).filter(|_| view.state() != STOPPED) {
+        for (key, pattern) in uncopied::patterns(view).filter(|_| view.state() != MirrorState::Stopped) {
             let unmatched = MIRROR_PATTERN_UNMATCHED.because(uncopied::pattern_warning(key, pattern));
             let unmatched = unmatched.mirror(&view.name).key(format!("{key}={pattern}"));
             lasting.push(unmatched.with("setting", format!("{key}-={pattern}")));
@@ -259,7 +259,7 @@ impl Found<'_> {
         self.conditions.extend(lasting.into_iter().map(|condition| (condition, true)));
 
         // These topics are selected, but could not be added. That may pass, so their conditions get the grace period.
-        for (name, cause) in uncopied::topics(view).filter(|_| view.state() == ACTIVE) {
+        for (name, cause) in uncopied::topics(view).filter(|_| view.state() == MirrorState::Active) {
             let condition = MIRROR_TOPIC_NOT_COPIED.because(cause).mirror(&view.name).topic(name);
             // The cause can be that an empty topic with the same name exists here, which the mirror can take over.
             let condition = match cause.starts_with(uncopied::EXISTS_EMPTY) {
@@ -274,7 +274,7 @@ impl Found<'_> {
     fn add_status(&mut self, running: &Running) {
         let view = self.view;
         let status = running.sync.lock();
-        if view.state() == ACTIVE {
+        if view.state() == MirrorState::Active {
             // A source that drops packets causes an error only after a timeout for each of its addresses. So the
             // condition is announced once the request has waited for its grace period, `patience`.
             if status.asked_at.is_some_and(|at| tasks::now() - at >= MIRROR_STALLED.patience) {
@@ -305,8 +305,8 @@ impl Found<'_> {
         }
         let known = Gathered { source_ends: status.source_ends.clone(), ..Gathered::default() };
         for topic in stopped {
-            // The mirror's state has no effect on the lag, so it is left empty.
-            let lag = describe_topic(&topic, "", &known).lag_records;
+            // The mirror's state has no effect on the lag.
+            let lag = describe_topic(&topic, MirrorState::Active, &known).lag_records;
             if lag > topic.stored.number(DISMISSED_LAG).max(0) {
                 let cause = format!("{lag} were not copied before a failover, or were written to the source later");
                 self.conditions.push((of_topic(&MIRROR_LEFT_BEHIND, view, &topic.image.name, &cause), true));
@@ -326,7 +326,7 @@ fn suspensions(view: &View) -> Vec<Condition> {
         let condition = with_command(condition, "failover", flags.trim_start(), "apply the configs as they are here");
         since(condition, topics[0].stored.text(key::COMPLETE_MS))
     };
-    if view.state() == STOPPED {
+    if view.state() == MirrorState::Stopped {
         return Vec::from_iter((!topics.is_empty()).then(|| accept(&topics, "")));
     }
     topics.chunks(1).map(|one| accept(one, &only(&one[0].image.name)).topic(&one[0].image.name)).collect()

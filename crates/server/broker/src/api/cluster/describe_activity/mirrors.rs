@@ -83,7 +83,7 @@ fn owner(context: &Context, topic: &str) -> Result<MirrorResponse, Refusal> {
 async fn administer(context: &Context, request: &DescribeActivityRequest) -> Result<MirrorResponse, Refusal> {
     let request = request.mirror_request().map_err(invalid)?;
     // This action only asks which mirror maintains a topic, so `name` is a topic instead of a mirror.
-    if request.action == "owner" {
+    if Action::of(&request) == Some(Action::Owner) {
         return owner(context, &request.name);
     }
     // Each change of the mirror in the metadata changes its version, which thus shows whether a failed request has had
