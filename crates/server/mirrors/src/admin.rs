@@ -150,7 +150,7 @@ impl Mirrors {
                 updates.push(topic.update(holes::dismissal()));
             }
             // A switched topic's lag counts the records that stayed behind at the source. Only a lag above the stored
-            // one raises the condition again. The `""` stands for the mirror's state, which does not affect the lag.
+            // one raises the condition again. The mirror's state does not affect the lag.
             if topic.stored.state() == TopicState::Stopped {
                 let lag = describe_topic(topic, MirrorState::Active, &status)
                     .lag_records

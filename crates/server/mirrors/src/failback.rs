@@ -71,7 +71,7 @@ impl Mirrors {
         let stopped = image.mirrored_topics().filter(|(_, stored)| {
             stored.state() == TopicState::Stopped && stored.text(key::SOURCE_CLUSTER) == cluster_id
         });
-        // A stopped topic is described from its stored state alone, so the mirror's state and the reports are empty.
+        // A stopped topic is described from its stored state alone, so the other two arguments have no effect.
         let topics = stopped.map(|(topic, stored)| {
             describe_topic(&LocalTopic { image: topic.clone(), stored }, MirrorState::Active, &Gathered::default())
         });
@@ -114,8 +114,7 @@ impl Mirrors {
             // `former` is set for a rejoin. If both clusters have recorded a switch, the later one counts.
             let former = FormerCopy::find(view, &update.name, (source, topics), &status, &starts)
                 .filter(|former| may_rejoin && origin.is_none_or(|origin| former.is_later_than(origin)));
-            // A stopped topic is described from its stored state alone, so the mirror's state and the reports are
-            // empty.
+            // A stopped topic is described from its stored state alone, so the other two arguments have no effect.
             let own_origin =
                 former.as_ref().map(|former| describe_topic(&former.topic, MirrorState::Active, &Gathered::default()));
             let origin = own_origin.as_ref().or(origin);
