@@ -17,6 +17,7 @@ use super::events::{INCREMENTAL, Source, now_us};
 use super::offset::{Lsn, Offset};
 use super::pgoutput::{Cell, Change};
 use super::publication;
+use super::sql_state;
 use super::table::Table;
 use super::visibility::Streamed;
 use crate::debezium::column_ids::absent_fields;
@@ -297,7 +298,8 @@ impl Backfill {
 /// A lock or a conflict delays the snapshot, and a failure of the server restarts the task. Other errors of a query,
 /// such as a wrong filter or a missing permission, end only this table.
 fn classify(error: Error) -> Error {
-    let kind = match error.message.rsplit_once("(SQLSTATE ").and_then(|(_, code)| code.get(..5)?.split_at_checked(2)) {
+    let state = sql_state::of(&error);
+    let kind = match state.as_ref().and_then(|state| state.code().split_at_checked(2)) {
         // The query was cancelled, as by `statement_timeout`.
         Some(("57", "014")) => return Error::data(format!("{error}; add an index for the filter and the key")),
         // An error without a SQLSTATE, a connection failure, an operator's intervention or a system error keeps its

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use connect_api::{ConfigError, Error, Result, SourceBatch, SourceOffset, TaskHost};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
+use tokio_postgres::error::SqlState;
 
 use super::backlog::Unread;
 use super::catalog::{Catalog, Definition, Listed, get};
@@ -20,7 +21,7 @@ use super::offset::{self, Lsn, Offset, Progress};
 use super::snapshot::Snapshot;
 use super::stream::{Backlog, Stream};
 use super::table::Table;
-use super::{guard, incarnation, publication, signals, slot};
+use super::{guard, incarnation, publication, signals, slot, sql_state};
 use crate::debezium::coverage::{self, Names, Unmatched};
 use crate::debezium::envelopes::{MAX_BATCH_BYTES, max_batch_records};
 use crate::debezium::formats;
@@ -141,8 +142,7 @@ impl Capture {
     /// the catalog from the time of that change. So it cannot pass a change that was made while the publication was
     /// missing, even after a restart has created the publication again.
     fn explain_missing_publication(&self, mut error: Error) -> Error {
-        // SQLSTATE 42704 is an undefined object.
-        if error.message.contains("publication \"") && error.message.contains("(SQLSTATE 42704)") {
+        if error.message.contains("publication \"") && sql_state::has(&error, &SqlState::UNDEFINED_OBJECT) {
             error.message += &format!(
                 "; rows have changed while it was dropped, and the slot cannot pass them even if it exists again; run \
                  SELECT pg_drop_replication_slot('{}'), and the next start says how to read the tables again",

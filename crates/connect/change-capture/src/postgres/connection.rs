@@ -16,6 +16,8 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, NoTls};
 use tokio_rustls::TlsConnector;
 
+use super::sql_state;
+
 /// The values of `sslmode`.
 pub(crate) const SSL_MODES: [&str; 6] = ["disable", "allow", "prefer", "require", "verify-ca", "verify-full"];
 
@@ -195,9 +197,9 @@ pub fn describe(error: &tokio_postgres::Error) -> String {
         // These details name the objects that depend on a column. Others can have the values of a row.
         // The codes are `feature_not_supported` and `dependent_objects_still_exist`.
         (Some(error), _) if let ("0A000" | "2BP01", Some(detail)) = (error.code().code(), error.detail()) => {
-            format!("{}: {detail} (SQLSTATE {})", error.message(), error.code().code())
+            sql_state::append(&format!("{}: {detail}", error.message()), error.code().code())
         }
-        (Some(error), _) => format!("{} (SQLSTATE {})", error.message(), error.code().code()),
+        (Some(error), _) => sql_state::append(error.message(), error.code().code()),
         (None, Some(cause)) => format!("{error}: {cause}"),
         (None, None) => error.to_string(),
     }

@@ -30,6 +30,7 @@ mod replication;
 mod signals;
 mod slot;
 mod snapshot;
+pub mod sql_state;
 mod stream;
 mod table;
 mod task;

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use connect_api::{ConfigError, Result};
+use tokio_postgres::error::SqlState;
 
 use super::catalog::{Catalog, Listed, get};
 use super::config::Settings;
 use super::connection::identifier;
-use super::guard;
+use super::{guard, sql_state};
 use crate::incremental::AUTO_REPAIR;
 
 pub(super) const MODE: &str = "publication.autocreate.mode";
@@ -194,7 +195,7 @@ pub(super) async fn add_new(catalog: &Catalog, settings: &Settings, tables: &[Li
         match catalog.execute(&sql).await {
             Ok(()) => tracing::info!(table = table.id(), "added a table to the publication"),
             // The lock timeout has expired.
-            Err(error) if error.message.contains("(SQLSTATE 55P03)") => {}
+            Err(error) if sql_state::has(&error, &SqlState::LOCK_NOT_AVAILABLE) => {}
             // The report of unpublished tables names it.
             Err(_) => continue,
         }

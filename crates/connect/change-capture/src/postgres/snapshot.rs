@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use connect_api::{Error, Result};
 use serde_json::json;
+use tokio_postgres::error::SqlState;
 
 use super::backlog::{Unread, row_literal};
 use super::capture::Capture;
@@ -16,6 +17,7 @@ use super::offset::{Cursor, Lsn, Offset, Progress};
 use super::pgoutput::{Cell, copy_row};
 use super::publication::{self, Subset};
 use super::slot::{self, Exported};
+use super::sql_state;
 use super::table::Table;
 use super::wire::{Purpose, Wire, literal};
 use crate::debezium::waiting::{self, Reread};
@@ -229,11 +231,11 @@ impl Snapshot {
     /// Releases the table until the worker has taken the batch, and then runs the query again. See [`waiting`].
     async fn wait_unlocked(&mut self, capture: &mut Capture, listed: &Listed, scan: &Scan) -> Result<()> {
         capture.catalog.execute(&format!("SELECT pg_cancel_backend({})", self.process)).await?;
-        // The rest of the COPY is discarded, up to ReadyForQuery (`Z`). SQLSTATE 57014 is the expected cancellation.
+        // The rest of the COPY is discarded, up to ReadyForQuery (`Z`). The cancellation is expected.
         loop {
             match self.wire.reader.next().await {
                 Ok((b'Z', _)) => break,
-                Err(error) if !error.message.contains("(SQLSTATE 57014)") => return Err(error),
+                Err(error) if !sql_state::has(&error, &SqlState::QUERY_CANCELED) => return Err(error),
                 _ => {}
             }
         }
@@ -347,7 +349,7 @@ impl Scan {
     /// Without an order, each restart would send the same rows again and fail at the same value.
     /// So errors that depend on the data become fatal, and the task does not restart.
     fn classify(&self, error: Error) -> Error {
-        let is_in = |class: &&str| error.message.contains(&format!("(SQLSTATE {class}"));
+        let is_in = |class: &&str| sql_state::has_class(&error, class);
         // The classes are cardinality violations, data exceptions, program limits, PL/pgSQL errors and internal errors.
         if self.order.is_none() && ["21", "22", "54", "P0", "XX"].iter().any(is_in) {
             Error::fatal(error)

@@ -14,6 +14,7 @@ use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 
 use super::connection::{ConnectError, Endpoint, Socket};
+use super::sql_state;
 
 /// Session settings that fix the text of values, and lift the timeouts that would end a long snapshot.
 pub(super) const SESSION: &str = "SET DateStyle = ISO; SET IntervalStyle = iso_8601; SET TimeZone = 'UTC'; \
@@ -226,13 +227,13 @@ pub(super) fn take(body: &mut Bytes, length: usize) -> Result<Bytes> {
     if length > body.len() { Err("a message is truncated").wire() } else { Ok(body.split_to(length)) }
 }
 
-/// The message, SQLSTATE, detail and hint of an ErrorResponse. Callers find the SQLSTATE in this text.
+/// The message, SQLSTATE, detail and hint of an ErrorResponse.
 fn server_error(body: &[u8]) -> Error {
     let field = |kind: u8| {
         let found = body.split(|byte| *byte == 0).find_map(|field| field.strip_prefix(&[kind]));
         String::from_utf8_lossy(found.unwrap_or_default())
     };
-    let text = format!("{} (SQLSTATE {}) {} {}", field(b'M'), field(b'C'), field(b'D'), field(b'H'));
+    let text = format!("{} {} {}", sql_state::append(&field(b'M'), &field(b'C')), field(b'D'), field(b'H'));
     Error::failed(text.trim_end())
 }
 

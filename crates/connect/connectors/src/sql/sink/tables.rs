@@ -11,9 +11,11 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use change_capture::postgres::sql_state;
 use connect_api::read::Part;
 use connect_api::{Error, ErrorKind, Result, Text};
 use connector_support::hex::hex;
+use tokio_postgres::error::SqlState;
 
 use super::change::{Change, Field, is_uniform, shared_table};
 use super::config::{Action, Deletes, Settings};
@@ -455,7 +457,7 @@ async fn load(
             // If the statement has succeeded and the columns are the same, repeating it would never end.
             let error = outcome.err().unwrap_or_else(|| Error::data("the database has changed a name"));
             // PostgreSQL has this code if a view uses the column.
-            let is_in_use = error.message.ends_with("(SQLSTATE 0A000)");
+            let is_in_use = sql_state::of(&error) == Some(SqlState::FEATURE_NOT_SUPPORTED);
             let error = if is_in_use { Error::failed(format!("{error}; {}", retype::DEPENDENT_REMEDY)) } else { error };
             return Err(error.context("cannot create or alter the table"));
         }

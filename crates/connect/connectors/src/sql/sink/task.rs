@@ -13,11 +13,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use change_capture::postgres::sql_state;
 use connect_api::read::{End, Part};
 use connect_api::{
-    CommittedOffset, Result, Retrying, SinkOffsets, SinkRecord, SinkTask, TaskContext, TopicPartition, async_trait,
+    CommittedOffset, Error, Result, Retrying, SinkOffsets, SinkRecord, SinkTask, TaskContext, TopicPartition,
+    async_trait,
 };
 use tokio::time::Instant;
+use tokio_postgres::error::SqlState;
 
 use super::change::{awaits_key, end_of, is_truncate, part_of};
 use super::config::{Action, Deletes, Settings};
@@ -44,23 +47,24 @@ const PAUSE_FACTOR: u32 = 3;
 const ROUTINE_WAIT: Duration = Duration::from_secs(12);
 /// The status has the results of this many reads.
 const MAX_LAST_READS: usize = 32;
-/// Parts of the errors after a concurrent change of a table: an upsert by columns that have no unique index, a missing
-/// column, and a column, an index or a primary key that has already been added or dropped.
-const ALTERED_TABLE: [&str; 11] = [
-    "(SQLSTATE 42P10)",
-    "(SQLSTATE 42703)",
-    "(SQLSTATE 42701)",
-    "(SQLSTATE 42P07)",
-    "(SQLSTATE 42704)",
-    "(SQLSTATE 42P16)",
-    "pg_class_relname_nsp_index",
-    "(error 1060)",
-    "(error 1061)",
-    "(error 1068)",
-    "(error 1091)",
-];
 /// At each step of a key change, another task may be faster and cause a retry.
 const MAX_ATTEMPTS: u32 = 8;
+
+/// Whether the error follows a concurrent change of a table: an upsert by columns that have no unique index, a missing
+/// column, and a column, an index or a primary key that has already been added or dropped.
+fn is_altered_table(error: &Error) -> bool {
+    let states = [
+        SqlState::INVALID_COLUMN_REFERENCE,
+        SqlState::UNDEFINED_COLUMN,
+        SqlState::DUPLICATE_COLUMN,
+        SqlState::DUPLICATE_TABLE,
+        SqlState::UNDEFINED_OBJECT,
+        SqlState::INVALID_TABLE_DEFINITION,
+    ];
+    // The index is one of PostgreSQL's catalog, and the numbers are MySQL's.
+    let texts = ["pg_class_relname_nsp_index", "(error 1060)", "(error 1061)", "(error 1068)", "(error 1091)"];
+    states.iter().any(|state| sql_state::has(error, state)) || texts.iter().any(|text| error.message.contains(text))
+}
 
 pub(super) struct SqlSinkTask {
     context: TaskContext,
@@ -265,8 +269,7 @@ impl SqlSinkTask {
         for attempt in 1.. {
             match self.write(&now, &later, move_timeout).await {
                 // Another task or a later record has replaced the key or renamed a column. A new session sees that.
-                Err(error)
-                    if ALTERED_TABLE.iter().any(|text| error.message.contains(text)) && attempt < MAX_ATTEMPTS => {}
+                Err(error) if is_altered_table(&error) && attempt < MAX_ATTEMPTS => {}
                 outcome => {
                     outcome?;
                     break;
