@@ -2,6 +2,7 @@
 //! is a broker's traffic and disk use.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use activity_reports::{ActivityQuery, ActivityReport};
@@ -34,16 +35,37 @@ pub struct Reports {
     pub now_ms: TimestampMs,
     /// The report of each broker that has the section.
     pub of_brokers: BTreeMap<NodeId, ActivityReport>,
-    /// The other active brokers, each with the reason as a predicate: "runs Apache Kafka".
-    pub silent: BTreeMap<NodeId, String>,
+    /// The other active brokers, each with the reason.
+    pub silent: BTreeMap<NodeId, NoReport>,
+}
+
+/// Why a broker has no report. It is displayed as a predicate: "runs Apache Kafka".
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NoReport {
+    /// The broker's version of Vltava does not support the query.
+    EarlierVersion,
+    /// The broker runs Apache Kafka.
+    ApacheKafka,
+    /// The request failed with this message.
+    NoResponse(String),
+}
+
+impl fmt::Display for NoReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            NoReport::EarlierVersion => f.write_str("runs an earlier version of Vltava"),
+            NoReport::ApacheKafka => f.write_str("runs Apache Kafka"),
+            NoReport::NoResponse(error) => write!(f, "did not respond ({error})"),
+        }
+    }
 }
 
 impl Reports {
     /// One sentence for each reason why brokers have no report: "broker 2 runs Apache Kafka, so " and the consequence.
     pub fn notes(&self, consequence: &str) -> Vec<String> {
-        let mut by_reason: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        let mut by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (id, reason) in &self.silent {
-            by_reason.entry(reason).or_default().push(id.to_string());
+            by_reason.entry(reason.to_string()).or_default().push(id.to_string());
         }
 
         let mut notes = Vec::new();
@@ -116,11 +138,11 @@ pub(crate) async fn ask(
                     reports.of_brokers.insert(id, report);
                     continue;
                 }
-                "runs an earlier version of Vltava".to_owned()
+                NoReport::EarlierVersion
             }
             // DescribeActivity is Vltava's own API, so the call fails with UNSUPPORTED_VERSION for Apache Kafka.
-            Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => "runs Apache Kafka".to_owned(),
-            Err(error) => format!("did not respond ({error})"),
+            Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => NoReport::ApacheKafka,
+            Err(error) => NoReport::NoResponse(error.to_string()),
         };
         reports.silent.insert(id, reason);
     }

@@ -22,7 +22,7 @@ pub mod retention;
 pub mod stopped;
 pub mod topics;
 
-pub use brokers::{Reports, ask_all, note_if_restricted, principal};
+pub use brokers::{NoReport, Reports, ask_all, note_if_restricted, principal};
 
 /// Adds a sentence for each failed read that the notes do not name yet.
 fn add_unknowns(notes: &mut Vec<String>, unknowns: &vltava_client::Unknowns) {

@@ -414,7 +414,7 @@ mod tests {
         assert_eq!(use_in_last_week(reports(0, [Some(DAY_MS), Some(NOW_MS - DAY_MS)])), Use::Used);
         assert_eq!(use_in_last_week(reports(NOW_MS - DAY_MS, [None, None])), Use::New);
 
-        let mixed = Reports { silent: [(3, "runs Apache Kafka".to_owned())].into(), ..reports(0, [None, None]) };
+        let mixed = Reports { silent: [(3, crate::NoReport::ApacheKafka)].into(), ..reports(0, [None, None]) };
         assert_eq!(use_in_last_week(mixed), Use::Unknown(Doubt::MissingDependents));
     }
 

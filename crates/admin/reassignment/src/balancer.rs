@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use activity::NoReport;
 use activity_reports::ActivityQuery;
 pub use activity_reports::balancer::Status;
 use activity_reports::balancer::Wait;
@@ -65,14 +66,14 @@ pub async fn warning_for_cancel(admin: &Admin) -> Option<String> {
 
 /// The first broker's error, unless one has responded that it has no balancer.
 /// `silent` has the reason of each broker without a status.
-fn unresponsive(silent: &BTreeMap<NodeId, String>) -> Option<String> {
+fn unresponsive(silent: &BTreeMap<NodeId, NoReport>) -> Option<String> {
     let (id, reason) = silent.first_key_value()?;
-    silent.values().all(|text| text.starts_with("did not respond")).then(|| format!("broker {id} {reason}"))
+    silent.values().all(|cause| matches!(cause, NoReport::NoResponse(_))).then(|| format!("broker {id} {reason}"))
 }
 
 /// The status of the broker that knows most.
 /// Also returns why the other brokers have no status.
-async fn read_status(admin: &Admin) -> Result<(Option<Status>, BTreeMap<NodeId, String>), AdminError> {
+async fn read_status(admin: &Admin) -> Result<(Option<Status>, BTreeMap<NodeId, NoReport>), AdminError> {
     let query = ActivityQuery { balancer: true, ..ActivityQuery::default() };
     // The closure recognizes the report of a broker whose version supports the query.
     let reports = activity::ask_all(admin, &query, |report| report.balancer.is_some()).await?;
@@ -340,9 +341,9 @@ mod tests {
 
     #[test]
     fn silence_of_all_brokers_does_not_mean_that_the_balancer_is_off() {
-        let mut silent = BTreeMap::from([(1, "did not respond (timed out)".to_owned())]);
+        let mut silent = BTreeMap::from([(1, NoReport::NoResponse("timed out".to_owned()))]);
         assert_eq!(unresponsive(&silent).as_deref(), Some("broker 1 did not respond (timed out)"));
-        silent.insert(2, "runs Apache Kafka".to_owned());
+        silent.insert(2, NoReport::ApacheKafka);
         assert_eq!(unresponsive(&silent), None);
     }
 
