@@ -5,6 +5,14 @@ use std::fmt;
 use config::shell_word;
 use vltava_client::{AclOperation, AclResourceType};
 
+/// The start of a command that grants a permission. The principal follows it.
+pub const GRANT_COMMAND: &str = "vltava acls add --principal";
+
+/// Whether an error already has the command that grants the missing permission, in backticks.
+pub fn has_grant(error: &str) -> bool {
+    error.contains(&format!("`{GRANT_COMMAND} "))
+}
+
 /// Operations that a principal needs on one resource.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Denial {
@@ -105,7 +113,7 @@ impl Denial {
         let principal = shell_word(principal.unwrap_or("PRINCIPAL"));
         let operations = self.operation_flag();
         let resource = self.resource_flag();
-        format!("vltava acls add --principal {principal} --operation {operations} --{resource}{name}")
+        format!("{GRANT_COMMAND} {principal} --operation {operations} --{resource}{name}")
     }
 }
 
@@ -162,6 +170,13 @@ mod tests {
         assert_eq!(found(&group(ErrorCode::GroupAuthorizationFailed))[0].as_deref(), Some("Read on the group a b"));
         assert_eq!(found(&group(ErrorCode::NotCoordinator)), [None, None]);
         assert_eq!(Denial::in_error("the topic * cannot be read: TOPIC_AUTHORIZATION_FAILED"), None);
+    }
+
+    #[test]
+    fn grant_is_recognized_in_an_error() {
+        let denial = Denial::new(AclOperation::Read, AclResourceType::Topic, "orders");
+        assert!(has_grant(&format!("grant {denial} with `{}`", denial.grant(None))));
+        assert!(!has_grant(&format!("grant {denial}")));
     }
 
     #[test]

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-use activity::denial::Denial;
+use activity::denial::{Denial, has_grant};
 use security::ResourceType::{self, Cluster, Group, Topic, TransactionalId};
 use types::ErrorCode;
 
@@ -87,7 +87,7 @@ pub(crate) fn notice(error: &str) {
 /// could hand out a service's topic.
 fn is_denial_of_another(error: &str) -> bool {
     // A connector's error has the grant for its own principal. The other text is the registry's error 50001.
-    error.contains("`vltava acls add --principal ") || error.contains("Error in the backend data store")
+    has_grant(error) || error.contains("Error in the backend data store")
 }
 
 #[cfg(test)]

@@ -104,7 +104,7 @@ async fn missing_grant(admin: &Admin, pattern: &str) -> Option<String> {
     // The brokers report which principal the client has. If none does, as with Apache Kafka, a placeholder stands in.
     let principal = activity::principal(admin).await;
     let principal = shell_word(principal.as_deref().unwrap_or("PRINCIPAL"));
-    Some(format!("vltava acls add --principal {principal} --operation read {topics}"))
+    Some(format!("{} {principal} --operation read {topics}", activity::denial::GRANT_COMMAND))
 }
 
 /// The names whose denial shows that the sink lacks a grant, each with the prefix to grant.
