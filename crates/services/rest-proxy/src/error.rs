@@ -148,10 +148,7 @@ impl From<ConsumerError> for Error {
             ConsumerError::Admin(cause) => return cause.into(),
             ConsumerError::Commit(cause) => return cause.into(),
             ConsumerError::Request(ref cause) => of_request(cause),
-            // A group member reports a failed connection only as text.
-            ConsumerError::Group { message: Some(ref text), .. } if text.starts_with("authentication with ") => {
-                Code::Unauthenticated
-            }
+            ConsumerError::Group { .. } if error.is_group_authentication_failure() => Code::Unauthenticated,
             ConsumerError::WrongUse(_)
             | ConsumerError::NoOffset { .. }
             | ConsumerError::OffsetOutOfRange { .. }

@@ -6,6 +6,9 @@ use std::time::Duration;
 use types::ErrorCode;
 use wire::ApiKey;
 
+/// The start of the message for [`ConnectFailure::Authentication`].
+const AUTHENTICATION_PREFIX: &str = "authentication with ";
+
 /// A connection attempt failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectError {
@@ -74,6 +77,13 @@ impl ConnectFailure {
     }
 }
 
+impl ConnectError {
+    /// Whether `message` is that of an error with [`ConnectFailure::Authentication`].
+    pub(crate) fn is_authentication_message(message: &str) -> bool {
+        message.starts_with(AUTHENTICATION_PREFIX)
+    }
+}
+
 impl fmt::Display for ConnectError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let address = &self.address;
@@ -117,7 +127,7 @@ impl fmt::Display for ConnectError {
             ),
             ConnectFailure::TlsHandshake(reason) => write!(f, "the TLS handshake with {address} failed: {reason}"),
             ConnectFailure::Authentication(reason) => {
-                write!(f, "authentication with {address} failed: {}", without_preamble(reason))
+                write!(f, "{AUTHENTICATION_PREFIX}{address} failed: {}", without_preamble(reason))
             }
             ConnectFailure::NoToken(reason) => write!(f, "cannot authenticate with {address}: {reason}"),
             ConnectFailure::Configuration(reason) => f.write_str(reason),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use types::{ErrorCode, Offset, TopicPartition};
 
 use crate::admin::AdminError;
-use crate::connection::RequestError;
+use crate::connection::{ConnectError, RequestError};
 
 /// A consumer operation failed. Polling can continue unless [`ConsumerError::is_fatal`] is true.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -138,6 +138,14 @@ impl ConsumerError {
     pub fn is_fatal(&self) -> bool {
         matches!(self, ConsumerError::Group { .. })
     }
+
+    /// Returns true for a [`ConsumerError::Group`] whose cause is a failed authentication. That variant has a failed
+    /// connection only as text.
+    #[doc(hidden)]
+    pub fn is_group_authentication_failure(&self) -> bool {
+        let ConsumerError::Group { message: Some(message), .. } = self else { return false };
+        ConnectError::is_authentication_message(message)
+    }
 }
 
 fn message_suffix(message: Option<&str>) -> String {
@@ -188,5 +196,23 @@ impl CommitError {
             CommitError::TimedOut { .. } => Some(ErrorCode::RequestTimedOut),
             CommitError::NoGroup | CommitError::Dropped => None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ConnectFailure;
+
+    #[test]
+    fn failed_authentication_is_recognized_in_a_group_error() {
+        let group_error = |reason| {
+            let cause = RequestError::Connect(ConnectError { address: "broker:9092".to_owned(), reason });
+            let code = ErrorCode::UnknownServerError;
+            ConsumerError::Group { group: "shop".to_owned(), code, message: Some(cause.to_string()) }
+        };
+        let rejected = group_error(ConnectFailure::Authentication("wrong password".to_owned()));
+        assert!(rejected.is_group_authentication_failure());
+        assert!(!group_error(ConnectFailure::NoToken("timed out".to_owned())).is_group_authentication_failure());
     }
 }
