@@ -15,7 +15,7 @@ use vltava_client::Admin;
 
 use super::findings::{self, Finding, Outcome, has_error};
 use super::progress::{Screen, counted};
-use super::snapshot::{Parts, Snapshot, failure, read_snapshot, require_brokers};
+use super::snapshot::{Parts, STYLE, Snapshot, failure, require_brokers};
 
 const MIN_RATE: u64 = 1024;
 const RESUME: &str = "repeat the command to resume, or add --cancel to cancel the moves and remove the throttle";
@@ -79,12 +79,14 @@ pub(super) struct Run<'a> {
 /// Reads all that a plan needs: partitions, disks, broker configs, reassignments in progress and traffic.
 pub(super) async fn read(admin: &Admin) -> Result<Snapshot, Failure> {
     require_brokers(admin)?;
-    let snapshot = read_snapshot(admin, Parts { disks: true, broker_configs: true, reassignments: true }).await;
-    let mut snapshot = snapshot.map_err(|failure| match failure.to_string() {
-        message if message.contains("list partition reassignments timed out") => {
-            Failure::new(format!("{message}; this needs the controller quorum, so check `vltava cluster health`"))
+    let parts = Parts { disks: true, broker_configs: true, reassignments: true };
+    let mut snapshot = Snapshot::read(admin, parts, STYLE).await.map_err(|read| {
+        if read.error.is_list_reassignments_timeout() {
+            let cause = failure(read);
+            Failure::new(format!("{cause}; this needs the controller quorum, so check `vltava cluster health`"))
+        } else {
+            failure(read)
         }
-        _ => failure,
     })?;
     // This also adds the brokers that the balancer drains, which the plan must not fill.
     reassignment::rates::read(admin, &mut snapshot, runtime::Clock::system().now_ms()).await;

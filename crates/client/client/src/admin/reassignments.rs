@@ -38,6 +38,17 @@ pub enum ElectionType {
     Unclean = 1,
 }
 
+/// The name of [`Admin::list_partition_reassignments`] in errors.
+const LIST_CALL: &str = "list_partition_reassignments";
+
+impl AdminError {
+    /// Returns true if [`Admin::list_partition_reassignments`] timed out.
+    #[doc(hidden)]
+    pub fn is_list_reassignments_timeout(&self) -> bool {
+        matches!(self, AdminError::TimedOut { call: LIST_CALL, .. })
+    }
+}
+
 impl Admin {
     /// Starts reassigning partitions to these replicas, with the preferred leader first (KIP-455). `None` cancels a
     /// reassignment in progress.
@@ -143,7 +154,6 @@ impl Admin {
         partitions: Option<&'a [TopicPartition]>,
     ) -> Boxed<'a, Result<BTreeMap<TopicPartition, Reassignment>, AdminError>> {
         Box::pin(async move {
-            const CALL: &str = "list_partition_reassignments";
             let timeout_ms = self.broker_timeout_ms();
             // `build` gets the keys of one request and the request's version. This call has no keys of its own, so it
             // uses the single key `()`, whose result `only` extracts.
@@ -161,7 +171,7 @@ impl Admin {
                 Ok(ListPartitionReassignmentsRequest { timeout_ms, topics, ..Default::default() })
             };
 
-            let call = Call::new(CALL, is_controller_retry);
+            let call = Call::new(LIST_CALL, is_controller_retry);
             let outcome = self.rounds(call, Route::Controller, [()], build, |_, response| {
                 let moving = response.topics.iter().flat_map(|topic| {
                     topic.partitions.iter().map(|partition| {
@@ -175,7 +185,7 @@ impl Admin {
                 });
                 vec![((), key_result(response.error_code, response.error_message.as_ref(), moving.collect_map()))]
             });
-            only(CALL, outcome.await)
+            only(LIST_CALL, outcome.await)
         })
     }
 
