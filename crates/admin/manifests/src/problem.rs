@@ -24,6 +24,8 @@ pub struct Problem {
     pub code: Option<ErrorCode>,
     /// The cluster seems to have changed since the snapshot, so a new plan may succeed.
     pub is_stale: bool,
+    /// A Connect worker responded with 401: the request had no valid credentials.
+    pub is_unauthenticated: bool,
     /// The `reason` in a resource's status, if there is a more exact one than an error of Kafka.
     pub reason: Option<&'static str>,
 }

@@ -346,7 +346,9 @@ impl ConnectClient {
                     // A 403 gets the error code with which a broker reports a missing permission. `is_stale` means that
                     // a new plan may succeed: the connector was created after the cluster had been read for this one.
                     let code = (status == StatusCode::FORBIDDEN).then_some(ErrorCode::ClusterAuthorizationFailed);
-                    return Err(Problem { is_stale: exists, code, ..Problem::new(text.trim_end_matches([' ', ':'])) });
+                    let is_unauthenticated = status == StatusCode::UNAUTHORIZED;
+                    let problem = Problem::new(text.trim_end_matches([' ', ':']));
+                    return Err(Problem { is_stale: exists, is_unauthenticated, code, ..problem });
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
             }

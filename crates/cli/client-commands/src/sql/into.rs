@@ -36,7 +36,7 @@ fn replace_query(existing: &serde_json::Value, mut new: BTreeMap<String, String>
 
 /// Adds a remedy to the first request's failure, whose likely cause is a missing login or the worker's address.
 fn explain_first_request(problem: Problem) -> Failure {
-    Failure::new(if problem.message.contains("401 Unauthorized") {
+    Failure::new(if problem.is_unauthenticated {
         format!("{problem}; {}", http::login_remedy(CONNECT_URL_KEY))
     } else {
         format!("{problem}. Name the worker with --connect-url; {START_WORKER}")
