@@ -543,14 +543,13 @@ impl Columns {
                 errors.push(format!("column {}: {why}", column.name));
             }
             for note in column.notes.take_new() {
-                if self.warned_nulls.contains(note) {
+                if self.warned_nulls.contains(&note.text) {
                     continue;
                 }
-                // Only the notes about a marker of null name this flag.
-                if note.contains("--null") {
-                    self.warned_nulls.extend([*note]);
+                if note.is_about_null {
+                    self.warned_nulls.push(note.text);
                 }
-                warn(&format!("column {}: {note}", column.name));
+                warn(&format!("column {}: {}", column.name, note.text));
             }
         }
 
@@ -590,7 +589,8 @@ impl Column {
                 return None;
             }
             if matches!(&self.role, Role::Member(_, field) if field.text_type().is_some() && field.is_optional()) {
-                self.notes.add("the file quotes its numbers, so \"\" is sent as null; --null '' keeps it empty text");
+                let note = "the file quotes its numbers, so \"\" is sent as null; --null '' keeps it empty text";
+                self.notes.add_about_null(note);
             }
         }
         Some(Cell { text: (*cell.text).into(), is_quoted: false })

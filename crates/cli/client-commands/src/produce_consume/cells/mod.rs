@@ -152,15 +152,32 @@ pub(crate) enum Type {
     Branch(Vec<String>),
 }
 
+/// One assumption.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Note {
+    pub(super) text: &'static str,
+    /// It is about a marker of null, so its remedy is the same for all columns.
+    pub(super) is_about_null: bool,
+}
+
 /// The assumptions that were made about a column, each of which gets one warning.
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
-    all: Vec<&'static str>,
+    all: Vec<Note>,
     reported: usize,
 }
 
 impl Notes {
-    pub(super) fn add(&mut self, note: &'static str) {
+    pub(super) fn add(&mut self, text: &'static str) {
+        self.insert(Note { text, is_about_null: false });
+    }
+
+    /// Adds a note about a marker of null.
+    pub(super) fn add_about_null(&mut self, text: &'static str) {
+        self.insert(Note { text, is_about_null: true });
+    }
+
+    fn insert(&mut self, note: Note) {
         if !self.all.contains(&note) {
             self.all.push(note);
         }
@@ -171,17 +188,23 @@ impl Notes {
     pub(super) fn add_if_not_available(&mut self, cell: &Cell<'_>, notation: &Notation) {
         match (&*cell.text, &notation.null) {
             _ if cell.is_quoted => {}
-            (NOT_AVAILABLE, None) => self.add("NA is sent as text; if it stands for a missing value, add --null NA"),
-            (SQL_NULL, None) => self.add("NULL is sent as text; if it stands for a missing value, add --null NULL"),
+            (NOT_AVAILABLE, None) => {
+                self.add_about_null("NA is sent as text; if it stands for a missing value, add --null NA");
+            }
+            (SQL_NULL, None) => {
+                self.add_about_null("NULL is sent as text; if it stands for a missing value, add --null NULL");
+            }
             (DUMPED_NULL, _) if notation.escape != Some(Escape::Backslash) => {
-                self.add("\\N is sent as text; add --null '\\N', or for a tab-separated dump --escape backslash");
+                self.add_about_null(
+                    "\\N is sent as text; add --null '\\N', or for a tab-separated dump --escape backslash",
+                );
             }
             _ => {}
         }
     }
 
     /// The notes that were added since the last call.
-    pub(super) fn take_new(&mut self) -> &[&'static str] {
+    pub(super) fn take_new(&mut self) -> &[Note] {
         &self.all[std::mem::replace(&mut self.reported, self.all.len())..]
     }
 }

@@ -111,7 +111,7 @@ impl<'a> Records<'a> {
                 .apply_to_object(&mut record, unseen, &mut self.notes)
                 .map_err(|why| self.error(place, &why))?;
             for note in self.notes.take_new().iter() {
-                warn_once(&flags.name_of(place.0), place.1, note);
+                warn_once(&flags.name_of(place.0), place.1, note.text);
             }
         }
 

@@ -236,7 +236,7 @@ impl Part {
         // `respell` rewrites such values in the form that the encoder expects. `warned.2` collects its assumptions.
         let respelt = doubts::respell(&self.table.whole, text, notation, &mut self.warned.borrow_mut().2).0;
         for note in self.warned.borrow_mut().2.take_new().iter() {
-            warn(note);
+            warn(note.text);
         }
         // The default notation keeps `--date-format` from being applied a second time.
         self.encode_text(&respelt, origin, &Notation::default(), warn)
@@ -264,7 +264,7 @@ impl Part {
             retry.0.map_err(|error| cause.unwrap_or_else(|| error.to_string()))?;
             losses = retry.1;
             for note in notes.take_new().iter() {
-                warn(note);
+                warn(note.text);
             }
         }
 
