@@ -68,6 +68,19 @@ impl Error {
         };
         Error::new(status, message)
     }
+
+    /// Whether the message names one of Kafka's authorization errors. The errors of queries, Connect and the registry
+    /// have the code only as text.
+    pub(crate) fn is_acl_denial(&self) -> bool {
+        let codes = [
+            ErrorCode::TopicAuthorizationFailed,
+            ErrorCode::GroupAuthorizationFailed,
+            ErrorCode::ClusterAuthorizationFailed,
+            ErrorCode::TransactionalIdAuthorizationFailed,
+            ErrorCode::DelegationTokenAuthorizationFailed,
+        ];
+        codes.iter().any(|code| self.message.contains(code.name()))
+    }
 }
 
 impl From<AdminError> for Error {
@@ -108,5 +121,18 @@ impl From<HttpError> for Error {
 impl From<askama::Error> for Error {
     fn from(error: askama::Error) -> Error {
         Error::new(StatusCode::INTERNAL_SERVER_ERROR, format!("The page cannot be rendered: {error}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_authorization_errors_of_kafka_are_acl_denials() {
+        let denied = Error::from(AdminError::Refused { code: ErrorCode::TopicAuthorizationFailed, message: None });
+        assert!(denied.is_acl_denial());
+        assert!(Error::of_service(403, format!("cannot read the topic: {denied}")).is_acl_denial());
+        assert!(!Error::forbidden("This console is read-only.").is_acl_denial());
     }
 }

@@ -115,7 +115,7 @@ pub(super) fn error(visit: &Visit, session: Option<&Session>, error: &Error) -> 
     }
     let (title, hint) = match error.status {
         // Only Kafka's authorization errors come from ACLs. Others, such as that of read-only mode, need no hint.
-        StatusCode::FORBIDDEN if !error.message.contains("AUTHORIZATION_FAILED") => ("Not allowed", ""),
+        StatusCode::FORBIDDEN if !error.is_acl_denial() => ("Not allowed", ""),
         StatusCode::FORBIDDEN if visit.shared.config.login == Login::None => {
             ("Not allowed", "The console connects as User:ANONYMOUS, and the cluster's ACLs do not allow this.")
         }
