@@ -31,6 +31,7 @@ mod maintenance;
 mod options;
 mod progress;
 mod recreated;
+mod repair;
 mod rows;
 mod service_topics;
 #[cfg(test)]

@@ -40,6 +40,7 @@ use crate::Shared;
 use crate::error::{Error, Result};
 use crate::lake::TableState;
 use crate::progress::Position;
+use crate::repair::Repair;
 use crate::writer::Writer;
 
 /// The engine checks the resident size each time that it has allocated this much.
@@ -383,24 +384,18 @@ impl Engine {
 
 /// The condition for a difference. Its cause shows what repairs it.
 fn differs(topic: &str, cause: &str, url: &str) -> Condition {
-    // A cause that knows the exact command has it in backticks.
-    let command = cause.split('`').find(|part| part.starts_with("vltava connect snapshot "));
-    let repair = if let Some(command) = command {
-        format!("read the source table again with `{command}`")
-    } else if cause.contains("snapshot of the source")
-        || cause.contains("new snapshot")
-        || cause.contains("of a snapshot")
-    {
-        // The topic's own records are wrong. Only the connector knows its name and that of the source table.
-        "read the source table again, with the subcommand connect snapshot and its flag --replace. Other connectors than \
-         Vltava's remove no rows, so they need the subcommand tables empty before their snapshot"
-            .to_owned()
-    } else if cause.contains("`vltava tables rebuild") {
-        format!("write the rows again with `vltava tables rebuild {topic} --url {url}`")
-    } else {
-        format!(
-            "discard the rows and rebuild the table from the topic with `vltava tables drop {topic} --discard-rows --url {url}`"
-        )
+    let repair = match Repair::of(cause) {
+        Repair::SnapshotCommand(command) => format!("read the source table again with `{command}`"),
+        Repair::Snapshot => {
+            "read the source table again, with the subcommand connect snapshot and its flag --replace. Other connectors \
+             than Vltava's remove no rows, so they need the subcommand tables empty before their snapshot"
+                .to_owned()
+        }
+        Repair::Rebuild => format!("write the rows again with `vltava tables rebuild {topic} --url {url}`"),
+        Repair::Discard => format!(
+            "discard the rows and rebuild the table from the topic with `vltava tables drop {topic} --discard-rows \
+             --url {url}`"
+        ),
     };
     TABLE_DIFFERS.because(cause).topic(topic).with("repair", repair)
 }

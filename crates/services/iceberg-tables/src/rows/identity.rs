@@ -19,6 +19,7 @@ use vltava_client::ConsumerRecord;
 use super::evolve::{MAX_COLUMNS, MAX_FIELD_NAME_BYTES, SchemaChange};
 use super::renames::{PresentNames, TOO_MANY, present_name};
 use super::{Rows, sources};
+use crate::repair::rebuild_remedy;
 use crate::values::Value;
 use crate::values::debezium::{self, ColumnId, ColumnIds};
 
@@ -287,8 +288,8 @@ impl Rows {
         if let Some((name, _)) = moves.first().filter(|_| is_late) {
             self.difference = Some(format!(
                 "a change of the source's column {name} was read after newer events, so values may be in the wrong column; \
-                 `vltava tables rebuild {}` writes them again",
-                record.partition.topic
+                 {}",
+                rebuild_remedy(&record.partition.topic)
             ));
         }
         // The columns have the names of the last lineage, so an earlier one affects only the translation.
@@ -318,8 +319,8 @@ impl Rows {
         {
             self.difference = Some(format!(
                 "an earlier release has written events from after a change of the source's column {name}, so values may \
-                 be in the wrong column; `vltava tables rebuild {}` writes them again",
-                record.partition.topic
+                 be in the wrong column; {}",
+                rebuild_remedy(&record.partition.topic)
             ));
         }
 

@@ -12,6 +12,7 @@ use super::evolve::{MAX_COLUMNS, MAX_FIELD_NAME_BYTES, SchemaChange};
 use super::fields::Fields;
 use super::identity::Lineage;
 use super::{Rows, sources};
+use crate::repair::rebuild_remedy;
 use crate::values::Value;
 use crate::values::debezium::{self, FormerNames};
 
@@ -260,11 +261,10 @@ impl Rows {
 
         if let Some(rename) = unclear {
             self.difference = Some(format!(
-                "the source has renamed {} to {}, but both have columns, so values may be in the wrong one; \
-                 `vltava tables rebuild {}` writes them again",
+                "the source has renamed {} to {}, but both have columns, so values may be in the wrong one; {}",
                 rename.old_name(),
                 rename.new_name(),
-                record.partition.topic
+                rebuild_remedy(&record.partition.topic)
             ));
             // A late rename leaves the columns as they are, but is remembered below, so that it is reported only once.
             if !is_late {

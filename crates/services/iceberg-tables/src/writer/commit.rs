@@ -20,10 +20,11 @@ use crate::error::{Error, Result};
 use crate::lake::MAX_COMMIT_ATTEMPTS;
 use crate::options::Mode;
 use crate::progress::Progress;
+use crate::repair::OUTDATED_VALUES_REMEDY;
 use crate::rows::{KafkaColumn, kafka_field};
 
 const REORDERED: &str = "keys have moved between partitions and their events were read out of order, so a large value \
-    that an event left unchanged may be outdated; a new snapshot of the source table repairs the rows";
+    that an event left unchanged may be outdated";
 const UNDECIDED: &str = "it was behind for longer than delete.retention.ms, so it may have missed tombstones of keys whose \
     records the topic has deleted";
 
@@ -217,7 +218,7 @@ impl Writer {
         // A placeholder takes a large value from its key's previous row. An event that was read late may have had that
         // value.
         if findings.late_ms.is_some() && findings.late_ms <= progress.newest_placeholder_ms {
-            progress.difference.get_or_insert_with(|| REORDERED.to_owned());
+            progress.difference.get_or_insert_with(|| format!("{REORDERED}; {OUTDATED_VALUES_REMEDY}"));
         }
         // The scan has kept rows about which the log says nothing, although tombstones have probably been missed.
         if findings.is_undecided && findings.is_loss_likely {

@@ -17,6 +17,7 @@ use vltava_client::ConsumerRecord;
 use super::key_names::members;
 use super::{KeyNames, Need, Writer};
 use crate::options::{Format, Mode};
+use crate::repair::CHANGED_KEYS_REMEDY;
 use crate::rows::text_of;
 use crate::values::debezium::key_payload;
 use crate::values::{Datum, Decoder, Encoding, Shape, Value, split_envelope};
@@ -334,9 +335,9 @@ impl Writer {
         // If the record has the header that relates it to a read, the connector reads the table again or has raised a
         // condition.
         if !keeps_rows && !is_key_of_read && super::reads::part_of(record).is_none() {
-            let cause = "the schema of the keys has changed, so later records may not replace or delete the earlier rows; \
-                it needs a new snapshot of the source";
-            self.differ(cause.to_owned());
+            let cause =
+                "the schema of the keys has changed, so later records may not replace or delete the earlier rows";
+            self.differ(format!("{cause}; {CHANGED_KEYS_REMEDY}"));
         }
         Ok(())
     }

@@ -57,6 +57,7 @@ use crate::error::{Error, Result};
 use crate::lake::{Lake, TableState};
 use crate::options::Mode;
 use crate::progress::{Doubts, Position, Progress};
+use crate::repair::KEYLESS_REMEDY;
 use crate::rows::{Errors, Full, Rows};
 use crate::service_topics;
 use crate::topics::Topic;
@@ -72,8 +73,6 @@ const MAX_PENDING_FILES: usize = 256;
 /// The memory of a pending file's statistics, for each column.
 const PENDING_COLUMN_BYTES: usize = 200;
 const MAX_UNDECIDED_BYTES: usize = 64 << 10;
-const KEYLESS_REMEDY: &str =
-    "give the source table a primary key or set the connector's `message.key.columns`, and take a new snapshot";
 /// The header with which Vltava's Connect marks a record that it writes to every partition.
 const BROADCAST_HEADER: &str = "__vltava.broadcast.id";
 /// Marks a truncate event that has a key only because its topic is compacted.

@@ -14,6 +14,7 @@ use super::key_index::hash_of;
 use super::{Need, Target, Writer};
 use crate::options::Mode;
 use crate::progress::{Position, Progress};
+use crate::repair::snapshot_remedy;
 use crate::rows::{Errors, Rows};
 use crate::values::debezium;
 
@@ -130,10 +131,10 @@ impl Progress {
         if has_all_rows && !read.is_spoiled && !has_foreign_rows && !has_lost_rows && !self.predates_reset() {
             self.difference = None;
         } else if !replaces_rows && counts.stale > 0 {
-            let arguments = read.snapshot.as_deref().unwrap_or("CONNECTOR TABLE");
+            let remedy = snapshot_remedy(read.snapshot.as_deref().unwrap_or("CONNECTOR TABLE"));
             self.difference.get_or_insert(format!(
                 "it has had only {} of the {rows} rows of a snapshot, so it keeps {} rows that the source may lack; \
-                 `vltava connect snapshot {arguments} --replace --wait` reads them again",
+                 {remedy}",
                 read.rows, counts.stale
             ));
         }

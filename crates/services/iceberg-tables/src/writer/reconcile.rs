@@ -32,6 +32,7 @@ use crate::error::{Error, Result};
 use crate::lake::Lake;
 use crate::options::Mode;
 use crate::progress::{Doubts, Position};
+use crate::repair::OUTDATED_VALUES_REMEDY;
 use crate::rows::{KafkaColumn, kafka_field};
 use crate::topics::Topic;
 use crate::values::debezium::{self, Event};
@@ -156,7 +157,7 @@ impl Writer {
             // `differ` records that the table differs from its source, with this cause.
             self.differ(format!(
                 "compaction may have removed events before they were read, so a large value that offset {offset} of \
-                 partition {partition} leaves unchanged may be outdated; a new snapshot of the source table repairs the rows"
+                 partition {partition} leaves unchanged may be outdated; {OUTDATED_VALUES_REMEDY}"
             ));
         }
     }
