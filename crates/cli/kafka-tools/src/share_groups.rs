@@ -6,7 +6,7 @@ mod offsets;
 use clap::{ArgAction, ArgGroup, Parser};
 use terminal::exit::Failure;
 use types::ErrorCode;
-use vltava_client::{Admin, GroupFilter, GroupKind, GroupListing};
+use vltava_client::{Admin, GroupFilter, GroupKind, GroupListing, GroupState};
 
 use super::arguments::Bootstrap;
 use super::consumer_groups::{ResetTarget, complain};
@@ -148,7 +148,7 @@ impl ShareGroups {
                 Ok(group) if group.kind != GroupKind::Share => {
                     Some(format!("java.lang.IllegalArgumentException: Group {name} is not a share group."))
                 }
-                Ok(group) if group.state != "Empty" => {
+                Ok(group) if group.state != GroupState::Empty.as_str() => {
                     Some(format!("{}: Share group {name} is not EMPTY.", class(ErrorCode::NonEmptyGroup)))
                 }
                 Ok(_) => {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use replica_manager::peers::{Address, Connection, PeerError};
 use types::{ErrorCode, Offset, SharedSort, Str};
+use vltava_client::GroupState;
 use wire::mirror_task::{Commit, Group};
 use wire::{Api, FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest, OffsetFetchResponse};
 
@@ -149,7 +150,7 @@ async fn read_broker(
 
 /// Whether a group in this state has members. The state is empty if the source does not report it.
 fn is_active(state: &str) -> bool {
-    !["Empty", "Dead", ""].contains(&state)
+    !state.is_empty() && !matches!(GroupState::parse(state), Some(GroupState::Empty | GroupState::Dead))
 }
 
 /// Fetches all offsets of these groups, with the requests pipelined. The responses are in the order of `ids`. With

@@ -10,7 +10,7 @@ use terminal::exit::Failure;
 use terminal::output::{Report, Table, counted, dash, time};
 use terminal::parse;
 use types::{ErrorCode, TopicPartition};
-use vltava_client::{Admin, CommittedOffset, OffsetTarget, PlannedOffset};
+use vltava_client::{Admin, CommittedOffset, GroupState, OffsetTarget, PlannedOffset};
 
 use super::offsets_file::OffsetsFile;
 use super::{csv, is_share_group, named_or_all, partitions_of};
@@ -332,7 +332,7 @@ async fn current_offsets(admin: &Admin, group: &str, is_share: bool) -> BTreeMap
 /// True if the coordinator does not know the group. Older brokers describe such a group as dead.
 async fn is_unknown(admin: &Admin, group: &str) -> bool {
     admin.describe_groups([group]).await.into_values().any(|outcome| match outcome {
-        Ok(described) => described.state == "Dead",
+        Ok(described) => described.state == GroupState::Dead.as_str(),
         Err(error) => error.code() == Some(ErrorCode::GroupIdNotFound),
     })
 }

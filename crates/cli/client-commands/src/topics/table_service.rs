@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use vltava_client::{Admin, ConfigResource, DescribeConfigs, GroupFilter};
+use vltava_client::{Admin, ConfigResource, DescribeConfigs, GroupFilter, GroupState};
 
 const ENABLE_KEY: &str = "vltava.table.enable";
 const LISTENER_KEY: &str = "vltava.tables.listener";
@@ -45,7 +45,8 @@ async fn has_service(admin: &Admin) -> Option<bool> {
     }
 
     let groups = admin.list_groups(&GroupFilter::default()).await.ok()?;
-    let has_members = groups.found.iter().any(|group| group.protocol_type == PROTOCOL && group.state != "Empty");
+    let has_members =
+        groups.found.iter().any(|group| group.protocol_type == PROTOCOL && group.state != GroupState::Empty.as_str());
     // A broker that has failed to list its groups may be the coordinator of that group.
     (has_members || groups.failed.is_empty()).then_some(has_members)
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use terminal::output::dash;
 use types::{SharedSort, TopicPartition};
-use vltava_client::{Admin, Each, GroupDescription, GroupMember, Node, PartitionLag};
+use vltava_client::{Admin, Each, GroupDescription, GroupMember, GroupState, Node, PartitionLag};
 
 use super::{ConsumerGroups, Trouble, complain, unless_share};
 use crate::printed::Printed;
@@ -67,13 +67,13 @@ fn displayed(group: &GroupDescription) -> GroupDescription {
 fn announce(group: &GroupDescription, rows: usize, printed: &mut Printed) -> bool {
     let id = terminal::visible(&group.group_id);
     // As in Kafka's tool, `complain` writes to standard output and `error` to standard error.
-    match group.state.as_str() {
-        "Dead" => {
+    match GroupState::parse(&group.state) {
+        Some(GroupState::Dead) => {
             complain(printed, &format!("Consumer group '{id}' does not exist."));
             return false;
         }
-        "Empty" => printed.error(format!("\nConsumer group '{id}' has no active members.")),
-        "Stable" => {}
+        Some(GroupState::Empty) => printed.error(format!("\nConsumer group '{id}' has no active members.")),
+        Some(GroupState::Stable) => {}
         _ => printed.error(format!("\nWarning: Consumer group '{id}' is rebalancing.")),
     }
     rows > 0

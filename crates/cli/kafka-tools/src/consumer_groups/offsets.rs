@@ -8,7 +8,7 @@ use client_commands::groups::{csv, partitions_of};
 use runtime::Clock;
 use terminal::parse;
 use types::{ErrorCode, TopicPartition};
-use vltava_client::{Admin, AdminError, Each, OffsetTarget, PlannedOffset};
+use vltava_client::{Admin, AdminError, Each, GroupState, OffsetTarget, PlannedOffset};
 
 use super::{ConsumerGroups, Trouble, complain};
 use crate::exceptions::exception;
@@ -27,10 +27,10 @@ pub(super) async fn reset(tool: &ConsumerGroups, admin: &Admin, printed: &mut Pr
         let state = match outcome {
             Ok(group) => group.state,
             // A group that does not exist yet can be given offsets.
-            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => "Dead".to_owned(),
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => GroupState::Dead.as_str().to_owned(),
             Err(error) => return Err(error.into()),
         };
-        if !matches!(state.as_str(), "Empty" | "Dead") {
+        if !matches!(GroupState::parse(&state), Some(GroupState::Empty | GroupState::Dead)) {
             // `complain` prints an error as Kafka's tool does: on standard output, and without changing the exit code.
             complain(
                 printed,

@@ -12,7 +12,7 @@ use wire::{
 };
 
 use super::rounds::{Call, KeyResult, Route, is_coordinator_change, key, key_result};
-use super::{Admin, AdminError, Each, Gathered};
+use super::{Admin, AdminError, Each, Gathered, GroupState};
 use crate::cluster::CoordinatorKind;
 use crate::join_all::Boxed;
 
@@ -356,9 +356,6 @@ fn consumer_group(group: consumer_protocol::Group) -> (String, KeyResult<GroupDe
     (group_id, key_result(group.error_code, group.error_message.as_ref(), description))
 }
 
-/// Before version 6, DescribeGroups reports this state and no error for a group that does not exist (KIP-1043).
-const DEAD: &str = "Dead";
-
 /// Converts one group of a DescribeGroups response to its id and its result.
 fn classic_group(group: classic_protocol::Group) -> (String, KeyResult<GroupDescription>) {
     // The assignment of another protocol, such as Connect's, has another format and is not decoded.
@@ -376,7 +373,8 @@ fn classic_group(group: classic_protocol::Group) -> (String, KeyResult<GroupDesc
         metadata: member.member_metadata,
     });
     let group_id: String = group.group_id.into();
-    if group.error_code == 0 && group.group_state == DEAD {
+    // Before version 6, DescribeGroups reports this state and no error for a group that does not exist (KIP-1043).
+    if group.error_code == 0 && group.group_state == GroupState::Dead.as_str() {
         return (group_id, Err((ErrorCode::GroupIdNotFound, None)));
     }
     // `protocol_data` is the name of the selected protocol, which for consumers is the assignor.

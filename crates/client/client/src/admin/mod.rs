@@ -16,6 +16,7 @@ mod configs;
 mod epochs;
 mod error;
 mod group_offsets;
+mod group_state;
 mod groups;
 mod hanging;
 mod lag;
@@ -49,6 +50,7 @@ pub use configs::{
 };
 pub(crate) use epochs::EpochEnd;
 pub use error::AdminError;
+pub use group_state::GroupState;
 pub use groups::{GroupDescription, GroupFilter, GroupKind, GroupListing, GroupMember};
 pub use hanging::{AbortTransaction, OpenTransaction};
 pub use lag::{OffsetTarget, PartitionLag, PlannedOffset};

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use askama::Template;
 use serde::Serialize;
+use vltava_client::GroupState;
 
 use super::lag::{self, Lag, Listed, Positions};
 use super::summaries::{self, Summary};
@@ -120,7 +121,7 @@ async fn positions_of(context: &Context, groups: &[Summary]) -> Vec<Positions> {
     let listed = groups.iter().map(|group| Listed {
         id: &group.id,
         is_share: group.kind == "share",
-        has_members: group.state != "Empty",
+        has_members: group.state != GroupState::Empty.as_str(),
     });
     lag::of_listed(context, &Vec::from_iter(listed)).await
 }

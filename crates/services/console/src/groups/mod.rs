@@ -14,7 +14,7 @@ mod trend;
 
 use activity::rebalances::Repeats;
 use serde::Serialize;
-use vltava_client::{AdminError, ErrorCode, GroupDescription, GroupKind};
+use vltava_client::{AdminError, ErrorCode, GroupDescription, GroupKind, GroupState};
 
 pub(crate) use self::list::show as list;
 use crate::frame::{Context, Error, Route, url};
@@ -50,9 +50,10 @@ pub(crate) fn label(id: &str) -> &str {
 
 /// The CSS class of a group's state.
 fn tone(state: &str) -> &'static str {
-    match state {
-        "Stable" => "ok",
-        "Empty" | "Dead" | "" => "",
+    match GroupState::parse(state) {
+        Some(GroupState::Stable) => "ok",
+        Some(GroupState::Empty | GroupState::Dead) => "",
+        None if state.is_empty() => "",
         _ => "warn",
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use activity::rebalances::{self, Repeats};
 use serde::Serialize;
 use types::SharedSort;
-use vltava_client::{ErrorCode, GroupFilter};
+use vltava_client::{ErrorCode, GroupFilter, GroupState};
 use wire::DescribeActivityRequest;
 
 use super::Rebalancing;
@@ -144,7 +144,7 @@ async fn all(context: &Context, search: &str) -> Result<Found, Error> {
 
 /// Adds the numbers of members that ListGroups does not return.
 pub(super) async fn count_members(context: &Context, groups: &mut [Summary]) {
-    for group in groups.iter_mut().filter(|group| group.state == "Empty") {
+    for group in groups.iter_mut().filter(|group| group.state == GroupState::Empty.as_str()) {
         group.member_count = Some(0);
     }
     let unknown: Vec<String> =

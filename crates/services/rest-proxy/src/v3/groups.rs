@@ -7,7 +7,7 @@ use axum::response::Response;
 use http_server::{Operation, Resource};
 use serde_json::{Value, json};
 use types::SharedSort;
-use vltava_client::{GroupDescription, GroupFilter, GroupKind, GroupMember, TopicPartition};
+use vltava_client::{GroupDescription, GroupFilter, GroupKind, GroupMember, GroupState, TopicPartition};
 
 use super::{Address, Cluster};
 use crate::error::{Code, Error, Result};
@@ -71,7 +71,9 @@ impl Cluster {
         let group = only(self.admin.describe_groups([id]).await)?;
         // A broker can describe a group that does not exist with the state `Dead`.
         Some(group)
-            .filter(|group| group.state != "Dead" && is_consumer_group(group.kind, &group.protocol_type))
+            .filter(|group| {
+                group.state != GroupState::Dead.as_str() && is_consumer_group(group.kind, &group.protocol_type)
+            })
             .ok_or_else(|| missing("group"))
     }
 

@@ -10,7 +10,7 @@ use metadata::ClusterImage;
 use types::{ErrorCode, Str, Uuid};
 use vltava_client::{
     AclFilter, Admin, AdminError, ConfigEntry, ConfigResource, ConfigResourceKind, ConfigSource, DescribeConfigs,
-    GroupDescription, GroupFilter, QuotaEntity, QuotaFilter, TransactionFilter,
+    GroupDescription, GroupFilter, GroupState, QuotaEntity, QuotaFilter, TransactionFilter,
 };
 
 use super::sizes::{GroupSize, Usage, is_measurable};
@@ -179,7 +179,10 @@ impl Inventory {
         }
 
         for chunk in listed.found.chunks(RESOURCES_PER_REQUEST) {
-            let with_members = chunk.iter().filter(|group| group.state != "Empty").map(|group| group.group_id.as_str());
+            let with_members = chunk
+                .iter()
+                .filter(|group| group.state != GroupState::Empty.as_str())
+                .map(|group| group.group_id.as_str());
             self.measure_groups(admin, with_members.collect()).await;
 
             let ids: Vec<String> = chunk.iter().map(|group| group.group_id.clone()).collect();

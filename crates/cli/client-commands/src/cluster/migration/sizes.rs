@@ -6,7 +6,7 @@ use config::Scope;
 use serde_json::json;
 use terminal::output::{Report, counted, size};
 use types::TopicPartition;
-use vltava_client::{ConfigEntry, GroupDescription, GroupKind, GroupMember};
+use vltava_client::{ConfigEntry, GroupDescription, GroupKind, GroupMember, GroupState};
 
 use crate::cluster::findings::Finding;
 
@@ -74,7 +74,7 @@ impl GroupSize {
 
 /// DescribeGroups returns the subscriptions and assignments of a classic group only while it is stable.
 pub(super) fn is_measurable(group: &GroupDescription) -> bool {
-    group.kind != GroupKind::Classic || group.state == "Stable" || group.members.is_empty()
+    group.kind != GroupKind::Classic || group.state == GroupState::Stable.as_str() || group.members.is_empty()
 }
 
 /// The warning about `groups`, which are those for which `is_measurable` has stayed false. It names only the one with
