@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use metadata::ConfigResource;
-use metadata::image::mirror::{TopicState, key};
+use metadata::image::mirror::{Removes, TopicState, key};
 use types::{ErrorCode, Offset, Str};
 use wire::mirror_response::{Mirror, Topic as Described};
 use wire::mirror_update::Topic as TopicUpdate;
@@ -142,7 +142,8 @@ impl Mirrors {
                         // `rewind` has set the entry `REMOVES` to `all` if the replicas must remove their whole logs.
                         // For a tiered topic, that value has a prefix.
                         let removes = update.entries.iter().find(|entry| entry.name == key::REMOVES);
-                        if removes.and_then(|entry| entry.value.as_ref()).is_some_and(|value| value.ends_with("all")) {
+                        let removes = removes.and_then(|entry| entry.value.as_ref());
+                        if removes.is_some_and(|value| value.ends_with(Removes::All.as_str())) {
                             let cause = "compaction or a deletion here has removed copied records";
                             plan.notes.push(format!("{name} is copied again from its start, because {cause}").into());
                         }
@@ -251,7 +252,7 @@ impl Mirrors {
 
         // What the replicas remove: nothing, the records after the common end, or their whole logs.
         let removes = match excess {
-            0 => "nothing",
+            0 => Removes::Nothing,
             _ if origin.is_none() => return Err(conflict(view, &update.name, "it exists here with other records")),
             // Removing only the markers of a switch does not need `--truncate`.
             _ if !truncates && former.is_none_or(|former| former.written > 0) => {
@@ -262,15 +263,15 @@ impl Mirrors {
                 return Err(format!("it has {count} records that the source lacks: --truncate {effect} them"));
             }
             // A former copy that has lost none of its copied records needs only the source's newer ones.
-            _ if former.is_some_and(|former| former.is_intact(options.cleanup_policy.compact)) => "tail",
+            _ if former.is_some_and(|former| former.is_intact(options.cleanup_policy.compact)) => Removes::Tail,
             // Compaction may have removed older values in favour of the truncated ones.
-            _ if options.cleanup_policy.compact || former.is_some() => "all",
-            _ => "tail",
+            _ if options.cleanup_policy.compact || former.is_some() => Removes::All,
+            _ => Removes::Tail,
         };
 
         // The replicas of a tiered topic must first download the records, in order to save them.
         let first_step = if options.remote_storage_enable && excess > 0 { key::AFTER_DOWNLOAD } else { "" };
-        let removes = format!("{first_step}{removes}");
+        let removes = format!("{first_step}{}", removes.as_str());
         // These entries go first, because the topic's new state must not become visible without them.
         update
             .entries

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use metadata::image::mirror::{TopicState, key};
+use metadata::image::mirror::{Removes, TopicState, key};
 use types::{Backoff, NodeId, Offset, Str};
 use wire::mirror_task::Range;
 use wire::mirror_update::Topic as TopicUpdate;
@@ -121,7 +121,7 @@ async fn advance(mirrors: &Mirrors, name: &str, state: TopicState) -> Result<Vec
         } else {
             let rewound: Vec<LocalTopic> =
                 updates.iter().filter_map(|update| view.topics.get(&update.name)).cloned().collect();
-            let truncated = rewound.iter().filter(|topic| topic.stored.text(key::REMOVES) != "nothing");
+            let truncated = rewound.iter().filter(|topic| topic.stored.removes() != Some(Removes::Nothing));
             let truncated = truncated.map(|topic| topic.image.name.clone()).collect();
             // A topic that returns from a rehearsal first loses the progress that groups have made in it. The groups
             // are then moved back to the common records. `truncated` names the topics that may have lost records, and
@@ -199,7 +199,7 @@ fn rewound(view: &View, topic: &LocalTopic, reports: &Gathered, now_ms: i64) -> 
         .iter()
         .any(|name| controller_client::live_config::is_enabled(&view.image, &topic.image.name, name));
     let ends = topic.stored.offsets(key::COMMON_ENDS);
-    let removes = topic.stored.text(key::REMOVES);
+    let removes = topic.stored.removes();
     let mut ranges = Vec::new();
     for (key, registration) in topic.keys().into_iter().zip(topic.image.partitions.values()) {
         let name = format!("{}-{}", key.0, key.1);
@@ -208,8 +208,8 @@ fn rewound(view: &View, topic: &LocalTopic, reports: &Gathered, now_ms: i64) -> 
             // A replica that has yet to truncate is listed with `Offset::MAX`.
             match reports.log_ends.get(&(*node, key.clone())) {
                 None => return Err(absent(&key, *node)),
-                Some(end) if *end <= if removes == "all" { 0 } else { common_end } => {}
-                Some(_) if removes == "nothing" && *node == registration.leader => {
+                Some(end) if *end <= if removes == Some(Removes::All) { 0 } else { common_end } => {}
+                Some(_) if removes == Some(Removes::Nothing) && *node == registration.leader => {
                     let reason = "a producer wrote to the topic while it was added to the mirror: keep the records with \
                                   `vltava mirrors failover --topics`, or delete the topic here to copy it again";
                     return Ok((topic.fail(reason, now_ms), Vec::new()));
@@ -218,7 +218,7 @@ fn rewound(view: &View, topic: &LocalTopic, reports: &Gathered, now_ms: i64) -> 
             }
         }
         // The leader reports `DELETED` in its `error` field once it has removed the records from the object store too.
-        let is_in_store = is_tiered && removes != "nothing" && (key.1 as usize) < ends.len();
+        let is_in_store = is_tiered && removes != Some(Removes::Nothing) && (key.1 as usize) < ends.len();
         if is_in_store && reports.leaders.get(&key).is_none_or(|leader| leader.error != DELETED) {
             return Err(format!(
                 "the object store still has truncated records of {name}: run `vltava cluster conditions`"

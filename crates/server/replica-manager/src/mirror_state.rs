@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use metadata::image::mirror::{MirroredTopic, TopicState, key};
+use metadata::image::mirror::{MirroredTopic, Removes, TopicState, key};
 use storage::LogOptions;
 use types::{LeaderEpoch, Offset};
 
@@ -73,13 +73,12 @@ pub struct Rewind {
 }
 
 impl Rewind {
-    /// `removes` is what the failback may remove: `nothing`, the `tail` after the common records, or `all`. Returns
-    /// `None` if it removes nothing, or if the partition has no common end.
-    fn of(topic: &MirroredTopic, removes: &str, partition: i32) -> Option<Rewind> {
+    /// Returns `None` if the failback removes nothing, or if the partition has no common end.
+    fn of(topic: &MirroredTopic, removes: Removes, partition: i32) -> Option<Rewind> {
         let common_end = offset_in(topic, key::COMMON_ENDS, partition).filter(|end| *end >= 0)?;
         let target = match removes {
-            "tail" => common_end,
-            "all" => 0,
+            Removes::Tail => common_end,
+            Removes::All => 0,
             _ => return None,
         };
         Some(Rewind { common_end, target })
@@ -204,12 +203,12 @@ impl MirrorState {
     /// What the current failback truncates in this partition now, if anything.
     pub fn rewind(&self, partition: i32) -> Option<Rewind> {
         let Phase::Rewinding { topic, .. } = &self.phase else { return None };
-        Rewind::of(topic, topic.text(key::REMOVES), partition)
+        Rewind::of(topic, topic.removes()?, partition)
     }
 
     /// Is a failback going to truncate, or has it just done so? The other work of tiered storage then pauses.
     pub fn truncates(&self) -> bool {
-        matches!(&self.phase, Phase::Rewinding { topic, .. } if topic.text(key::REMOVES) != "nothing")
+        matches!(&self.phase, Phase::Rewinding { topic, .. } if topic.removes() != Some(Removes::Nothing))
     }
 
     /// The step that the failback of a tiered topic is at, and whether it was done in this leader epoch.
@@ -217,7 +216,7 @@ impl MirrorState {
         let Phase::Rewinding { topic, is_rewound, finished } = &self.phase else { return None };
         // The value has this prefix until the replicas have the affected records on their disks.
         let step = match topic.text(key::REMOVES).strip_prefix(key::AFTER_DOWNLOAD) {
-            Some(removes) => StoreStep::Download(Rewind::of(topic, removes, partition)?),
+            Some(removes) => StoreStep::Download(Rewind::of(topic, Removes::parse(removes)?, partition)?),
             // The store is changed only after the local truncation.
             None => StoreStep::Delete(self.rewind(partition).filter(|_| *is_rewound)?.target),
         };

@@ -45,7 +45,7 @@ pub mod key {
     pub const STARTED: &str = "started";
     /// The lag at the switch.
     pub const LAG_MS: &str = "lag.ms";
-    /// What a rewind may remove: `nothing`, `tail` or `all`.
+    /// What a rewind may remove: the text of a [`Removes`](super::Removes).
     pub const REMOVES: &str = "removes";
     /// Precedes the value of [`REMOVES`] until the replicas of a tiered topic have those records on their disks.
     pub const AFTER_DOWNLOAD: &str = "after-download:";
@@ -102,6 +102,36 @@ impl TopicState {
     }
 }
 
+/// What a rewind may remove.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Removes {
+    /// The topic has no records that the source lacks.
+    Nothing,
+    /// The records after those that both clusters have.
+    Tail,
+    /// The whole logs, which are then copied again.
+    All,
+}
+
+impl Removes {
+    const ALL: [Removes; 3] = [Removes::Nothing, Removes::Tail, Removes::All];
+
+    /// The stored text.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Removes::Nothing => "nothing",
+            Removes::Tail => "tail",
+            Removes::All => "all",
+        }
+    }
+
+    /// The value with this stored text. `None` for any other text.
+    pub fn parse(text: &str) -> Option<Removes> {
+        Removes::ALL.into_iter().find(|known| known.as_str() == text)
+    }
+}
+
 /// The stored state of a topic that is or was mirrored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MirroredTopic(Arc<Configs>);
@@ -121,6 +151,11 @@ impl MirroredTopic {
     /// One value; empty if it is not set.
     pub fn text(&self, key: &str) -> &str {
         self.0.get(key).map_or("", Str::as_str)
+    }
+
+    /// What the rewind may remove now. `None` if the value is unset or unknown, or still has [`key::AFTER_DOWNLOAD`].
+    pub fn removes(&self) -> Option<Removes> {
+        Removes::parse(self.text(key::REMOVES))
     }
 
     /// One value; -1 if it is not set.
@@ -246,5 +281,20 @@ impl ClusterImage {
             self.configs.iter_from(&topic_resource("")).take_while(|(resource, _)| resource.kind == RESOURCE_TYPE);
         // The resources with a colon in their name match no topic, and so are skipped.
         resources.filter_map(|(resource, _)| Some((self.topic(&resource.name)?, self.mirrored_topic(&resource.name)?)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_rewind_removes_keeps_its_stored_text() {
+        let texts = ["nothing", "tail", "all"];
+        assert_eq!(Removes::ALL.map(Removes::as_str), texts);
+        assert_eq!(texts.map(Removes::parse), Removes::ALL.map(Some));
+
+        assert_eq!(Removes::parse("after-download:all"), None);
+        assert_eq!(Removes::parse(""), None);
     }
 }

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use batch::{BatchBuilder, EndTransactionMarker, Header, ValidatedBatch};
-use metadata::image::mirror::{MirroredTopic, TopicState, key};
+use metadata::image::mirror::{MirroredTopic, Removes, TopicState, key};
 use storage::{Append, LogOptions, Origin, RESET_PRODUCER_ID};
 use types::{LeaderEpoch, Offset};
 
@@ -97,7 +97,7 @@ impl<'p> Mirrored<'p> {
         let common_end = || self.own_offset(topic, key::COMMON_ENDS);
         // If `REMOVES` is `nothing`, an existing topic has joined without a truncation, and the records from its common
         // end with the source on are local. `None`, for no open transaction, compares as less.
-        topic.text(key::REMOVES) == "nothing"
+        topic.removes() == Some(Removes::Nothing)
             && self.0.producers().iter().any(|producer| producer.transaction_start >= Some(common_end()))
     }
 
