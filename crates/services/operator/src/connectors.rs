@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use manifests::{ConnectClient, Connector, Scrubber};
 use serde_json::{Value, json};
 use tracing::info;
+use vltava_client::JobState;
 
 use crate::kubernetes::text;
 use crate::status::{Failure, Outcome, Verdict};
@@ -68,7 +69,7 @@ fn scrub_traces(state: &mut Value, scrubber: &Scrubber) {
 /// The first failure in Connect's status, of the connector or else of a task, with the first line of its trace.
 fn failure_of(state: &Value) -> Option<Failure> {
     let mut parts = [&state["connector"]].into_iter().chain(state["tasks"].as_array().into_iter().flatten());
-    let failed = parts.find(|part| part["state"] == "FAILED")?;
+    let failed = parts.find(|part| part["state"] == JobState::Failed.as_str())?;
     let what = failed["id"].as_u64().map_or_else(|| "the connector".to_owned(), |id| format!("task {id}"));
     let cause = text(&failed["trace"]).lines().next().unwrap_or("see status.connectorStatus");
     Some(Failure::new("ConnectorFailed", format!("{what} has failed: {cause}")))

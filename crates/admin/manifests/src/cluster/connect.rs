@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tls::rustls;
 use tokio::time::Instant;
 use types::ErrorCode;
+use vltava_client::JobState;
 
 use super::{Boxed, Observer};
 use crate::plan::ConnectorChange;
@@ -181,7 +182,8 @@ impl ConnectClient {
         let status = self.status(name).await?.unwrap_or_default();
         let text = status["connector"]["state"].as_str().unwrap_or_default();
         let state = ConnectorState::ALL.into_iter().find(|state| state.name().eq_ignore_ascii_case(text));
-        Ok(Some(ConnectorStatus { config, state, has_failed: text == "FAILED", is_same: BTreeMap::new() }))
+        let has_failed = text == JobState::Failed.as_str();
+        Ok(Some(ConnectorStatus { config, state, has_failed, is_same: BTreeMap::new() }))
     }
 
     /// Lets the worker compare the values that it masks. Without a result, the plan sends them again.

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::Report;
 use tokio::time::Instant;
+use vltava_client::JobState;
 
 use super::rest::Rest;
 use super::show::cell;
@@ -50,7 +51,7 @@ impl Copy {
     async fn failed_sink(&self, rest: &Rest) -> Option<&str> {
         let Copy::Sink(name, _) = self else { return None };
         let status = rest.get(&["connectors", name, "status"], "").await.ok()?;
-        status["tasks"].as_array()?.iter().any(|task| task["state"] == "FAILED").then_some(name)
+        status["tasks"].as_array()?.iter().any(|task| task["state"] == JobState::Failed.as_str()).then_some(name)
     }
 
     fn line(&self, result: &Result<Option<Value>, Failure>) -> String {
@@ -104,7 +105,7 @@ async fn find(rest: &Rest, topics: &[String], unknown: &mut Vec<String>) -> Vec<
             config(&["delete.enabled"]) == "true" || matches!(config(&["pk.mode", "primary.key.mode"]), "" | "none");
         if (class == "sql-sink" || class.contains("JdbcSink"))
             && may_remove
-            && connector["status"]["connector"]["state"] == "RUNNING"
+            && connector["status"]["connector"]["state"] == JobState::Running.as_str()
         {
             // Connect's active topics are those that the connector has actually read.
             let active = rest.get(&["connectors", name, "topics"], "").await.unwrap_or_else(|failure| {

@@ -6,6 +6,7 @@ use reqwest::Method;
 use serde_json::Value;
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, time};
+use vltava_client::JobState;
 
 use super::rest::Endpoint;
 
@@ -92,13 +93,13 @@ fn is_stalled(status: &Value) -> bool {
 fn summary(connector: &Value) -> [String; 6] {
     let status = &connector["status"];
     let tasks = items(&status["tasks"]);
-    let count = |state: &str| tasks.iter().filter(|task| task["state"] == state).count().to_string();
+    let count = |state: JobState| tasks.iter().filter(|task| task["state"] == state.as_str()).count().to_string();
     [
         cell(&status["type"]),
         cell(&status["connector"]["state"]),
         tasks.len().to_string(),
-        count("RUNNING"),
-        count("FAILED"),
+        count(JobState::Running),
+        count(JobState::Failed),
         cell(&connector["info"]["config"]["connector.class"]),
     ]
 }

@@ -7,6 +7,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::Report;
+use vltava_client::JobState;
 
 use super::rest::{Endpoint, Rest};
 use super::show::cell;
@@ -115,7 +116,7 @@ async fn wait(rest: &Rest, name: &str, signal: &Value) -> Result<(u64, Vec<Strin
         // A change capture connector has one task. Without it, only the connector's state is available.
         let task = status["tasks"].get(0).unwrap_or(&status["connector"]);
         // A failed task with a scheduled restart can still continue.
-        if task["state"] == "FAILED" && task["next_restart_ms"].is_null() {
+        if task["state"] == JobState::Failed.as_str() && task["next_restart_ms"].is_null() {
             return Err(Failure::new(format!("the snapshot cannot continue: {}", cell(&task["trace"]))));
         }
 
@@ -123,9 +124,11 @@ async fn wait(rest: &Rest, name: &str, signal: &Value) -> Result<(u64, Vec<Strin
         // into a dash.
         let progress = &task["details"]["incremental_snapshot"];
         let [table, state, rows] = ["table", "state", "table_rows_read"].map(|field| cell(&progress[field]));
+        let is_running = task["state"] == JobState::Running.as_str();
+        let connector_state = status["connector"]["state"].as_str().and_then(JobState::parse);
         // Without an estimate from a running task, no table is being read.
-        let line = match progress["table_rows_estimated"].as_i64().filter(|_| task["state"] == "RUNNING") {
-            None if matches!(status["connector"]["state"].as_str(), Some("PAUSED" | "STOPPED")) => {
+        let line = match progress["table_rows_estimated"].as_i64().filter(|_| is_running) {
+            None if matches!(connector_state, Some(JobState::Paused | JobState::Stopped)) => {
                 let state = cell(&status["connector"]["state"]);
                 format!("waiting for the connector, which is {state}; run `vltava connect resume {name}`")
             }

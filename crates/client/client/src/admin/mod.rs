@@ -19,6 +19,7 @@ mod group_offsets;
 mod group_state;
 mod groups;
 mod hanging;
+mod job_state;
 mod lag;
 mod log_dirs;
 mod proposal;
@@ -53,6 +54,8 @@ pub use error::AdminError;
 pub use group_state::GroupState;
 pub use groups::{GroupDescription, GroupFilter, GroupKind, GroupListing, GroupMember};
 pub use hanging::{AbortTransaction, OpenTransaction};
+#[doc(hidden)]
+pub use job_state::JobState;
 pub use lag::{OffsetTarget, PartitionLag, PlannedOffset};
 pub use log_dirs::{LogDir, LogDirReplica, TopicPartitionReplica};
 pub use proposal::propose_reassignment;

@@ -12,6 +12,7 @@ use serde_json::Value;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use types::Backoff;
+use vltava_client::JobState;
 
 use super::Herder;
 use super::task::JAVA_TASK_KEY;
@@ -19,7 +20,6 @@ use crate::cause;
 use crate::job::Job;
 use crate::secrets::Secrets;
 use crate::stores::config_state::{ConfigState, StoredConnector, TargetState};
-use crate::stores::status::state;
 use crate::tasks::{TaskStatus, catch_panic};
 use crate::validate::{check_task_bytes, json_bytes};
 
@@ -75,9 +75,9 @@ pub(super) async fn run(herder: &Arc<Herder>, job: &Job, stop: &CancellationToke
 /// `has_tasks` is whether the config store has task configurations for it.
 async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target: TargetState, has_tasks: bool) {
     let healthy_state = match target {
-        TargetState::Started => state::RUNNING,
-        TargetState::Paused => state::PAUSED,
-        TargetState::Stopped => state::STOPPED,
+        TargetState::Started => JobState::Running,
+        TargetState::Paused => JobState::Paused,
+        TargetState::Stopped => JobState::Stopped,
     };
 
     // The catalog has the worker's plug-ins. If it lacks the class, that is only a label here, and `generate` fails.
@@ -138,7 +138,7 @@ async fn supervise(herder: &Arc<Herder>, job: &Job, config: &Properties, target:
                 // `passing` only if no attempt succeeds within a grace period.
                 let delay = if restarts { retry.passing(failed) } else { retry.lasting(failed) };
                 status.next_restart_ms = restarts.then(|| herder.clock.now_ms() + delay.as_millis() as i64);
-                herder.report(job, state::FAILED, &status);
+                herder.report(job, JobState::Failed, &status);
                 if !restarts {
                     // The condition lasts until the caller drops this future.
                     return std::future::pending().await;

@@ -30,13 +30,14 @@ use runtime::Clock;
 use serde_json::{Value, json};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
+use vltava_client::JobState;
 
 use crate::WorkerConfig;
 use crate::catalog::Catalog;
 use crate::job::Job;
 pub(crate) use crate::requests::NewConnector;
 use crate::stores::config::ConfigStore;
-use crate::stores::status::{StatusStore, state};
+use crate::stores::status::StatusStore;
 use crate::tasks::{TaskEnvironment, TaskStatus};
 pub(crate) use leader::Existing;
 pub(crate) use open::{Setup, open_with_retries};
@@ -121,9 +122,9 @@ impl Herder {
         self.leader.send_replace(leader);
     }
 
-    /// A job's status as the status topic has it. `state` is the name to report, such as RUNNING. It is separate from
-    /// `status`, because a connector's state and RESTARTING do not come from a running task.
-    fn status(&self, state: &str, status: &TaskStatus) -> Value {
+    /// A job's status as the status topic has it. `state` is separate from `status`, because a connector's state and
+    /// RESTARTING do not come from a running task.
+    fn status(&self, state: JobState, status: &TaskStatus) -> Value {
         // As in Apache Kafka, a worker's id is its host and port.
         let worker_id = self.url.split_once("://").map_or("", |(_, address)| address);
         // The trace is the error with which the job has failed.
@@ -131,7 +132,7 @@ impl Herder {
         // A worker that reads another worker's status for its own job, with a lower generation, recognizes the late
         // write of the job's former worker and writes its own status again.
         let generation = self.generation.load(Ordering::Relaxed);
-        let mut value = json!({"state": state, "trace": trace, "worker_id": worker_id, "generation": generation, "version": VERSION});
+        let mut value = json!({"state": state.as_str(), "trace": trace, "worker_id": worker_id, "generation": generation, "version": VERSION});
         // These fields are optional: the automatic restarts after failures, the time of the next one, and the details
         // that the job has set, such as warnings.
         if status.restarts > 0 {
@@ -147,7 +148,7 @@ impl Herder {
     }
 
     /// Publishes the status of a job of this worker.
-    fn report(&self, job: &Job, state: &str, status: &TaskStatus) {
+    fn report(&self, job: &Job, state: JobState, status: &TaskStatus) {
         if job.task.is_none() {
             self.environment.metrics.set_connector_state(&job.connector, state);
         }
@@ -157,12 +158,12 @@ impl Herder {
     /// Publishes that a job has stopped on this worker, or removes its status if it does not exist any more.
     fn release(&self, job: &Job) {
         let exists = self.configs.read(|state| state.has_job(job));
-        let status = exists.then(|| self.status(state::UNASSIGNED, &TaskStatus::default()));
+        let status = exists.then(|| self.status(JobState::Unassigned, &TaskStatus::default()));
         // The default is JSON's null, which removes the status.
         self.statuses.release(job, status.unwrap_or_default());
     }
 
     fn has_failed(&self, job: &Job) -> bool {
-        self.statuses.get(job).is_some_and(|status| status["state"] == state::FAILED)
+        self.statuses.get(job).is_some_and(|status| status["state"] == JobState::Failed.as_str())
     }
 }

@@ -6,12 +6,12 @@ use async_trait::async_trait;
 use connect_api::{Error, Properties, Result};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
+use vltava_client::JobState;
 
 use super::{Herder, Internal, MAX_TRACE_BYTES};
 use crate::job::Job;
 use crate::secrets::Secrets;
 use crate::stores::config_state::{ConfigState, TargetState};
-use crate::stores::status::state;
 use crate::tasks::{TaskHandle, TaskOwner, TaskSpec, TaskState, TaskStatus};
 
 /// Only Apache's workers write this key. Their connectors divide the work by other keys than ours, so a task that has
@@ -85,7 +85,7 @@ pub(super) async fn run(
         if let Some(handle) = handle {
             // The task is still assigned here and still exists, so the next round starts it again.
             if !stop.is_cancelled() && herder.configs.read(|state| version(state, job).is_some()) {
-                herder.report(job, state::RESTARTING, &TaskStatus::default());
+                herder.report(job, JobState::Restarting, &TaskStatus::default());
             }
             // `stop` lets the task commit its offsets. `abort` drops that future with the handle, which aborts the
             // task.
@@ -136,10 +136,10 @@ impl Owner {
 impl TaskOwner for Owner {
     fn status_changed(&self, status: TaskStatus) {
         let state = match status.state {
-            TaskState::Unassigned => state::UNASSIGNED,
-            TaskState::Running => state::RUNNING,
-            TaskState::Paused => state::PAUSED,
-            TaskState::Failed => state::FAILED,
+            TaskState::Unassigned => JobState::Unassigned,
+            TaskState::Running => JobState::Running,
+            TaskState::Paused => JobState::Paused,
+            TaskState::Failed => JobState::Failed,
         };
         self.herder.report(&self.job, state, &status);
     }

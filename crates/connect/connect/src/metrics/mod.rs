@@ -13,6 +13,7 @@ use std::sync::{Arc, Weak};
 use observe::{Counter, Gauge, Page, Registry};
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use vltava_client::JobState;
 
 use crate::job::TaskState;
 pub(crate) use clients::{ClientKind, Clients};
@@ -55,8 +56,8 @@ struct ConnectorMetrics {
     class: String,
     /// `source` or `sink`.
     direction: &'static str,
-    /// The state of the REST API, in lower case.
-    status: String,
+    /// The state in the REST API. The metric has it in lower case.
+    status: JobState,
 }
 
 impl Metrics {
@@ -102,18 +103,18 @@ impl Metrics {
 
     /// Notes that a connector starts, or starts again with another configuration.
     pub fn start_connector(&self, name: &str, class: &str, direction: &'static str) {
-        let connector = ConnectorMetrics { class: class.to_owned(), direction, status: "unassigned".to_owned() };
+        let connector = ConnectorMetrics { class: class.to_owned(), direction, status: JobState::Unassigned };
         self.connectors.lock().insert(name.to_owned(), connector);
     }
 
     /// Notes the state that a connector reports in the REST API.
-    pub fn set_connector_state(&self, name: &str, state: &str) {
+    pub fn set_connector_state(&self, name: &str, state: JobState) {
         let mut connectors = self.connectors.lock();
         let Some(connector) = connectors.get_mut(name) else { return };
-        let previous = std::mem::replace(&mut connector.status, state.to_ascii_lowercase());
+        let previous = std::mem::replace(&mut connector.status, state);
         // The first state after a start or a failure is the outcome of a startup attempt.
-        if matches!(previous.as_str(), "unassigned" | "failed") {
-            let has_failed = connector.status == "failed";
+        if matches!(previous, JobState::Unassigned | JobState::Failed) {
+            let has_failed = state == JobState::Failed;
             let outcomes =
                 if has_failed { &self.connector_startup_failures } else { &self.connector_startup_successes };
             outcomes.add(1);
@@ -169,8 +170,9 @@ impl Metrics {
 
     fn print_connectors(&self, page: &mut Page) {
         for (name, connector) in self.connectors.lock().iter() {
+            let status = connector.status.as_str().to_ascii_lowercase();
             for (label, value) in [
-                ("status", connector.status.as_str()),
+                ("status", status.as_str()),
                 ("connector_class", connector.class.as_str()),
                 ("connector_type", connector.direction),
                 ("connector_version", env!("CARGO_PKG_VERSION")),

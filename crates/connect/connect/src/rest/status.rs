@@ -7,13 +7,14 @@ use conditions::Active;
 use http_server::json_response;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
+use vltava_client::JobState;
 
 use super::{Call, Reply, empty, ok};
 use crate::error::{ApiError, ApiResult};
 use crate::herder::Herder;
 use crate::job::Job;
 use crate::stores::config_state::Restart;
-use crate::stores::status::{CONDITIONS, state};
+use crate::stores::status::CONDITIONS;
 
 /// How long a status may lag behind a request that has resumed or restarted its job.
 const STATUS_DELAY: Duration = Duration::from_secs(3);
@@ -21,7 +22,8 @@ const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The status of a job, which is a connector or a task. One that no worker has reported yet is UNASSIGNED.
 fn of_job(herder: &Herder, job: &Job) -> Value {
-    let mut status = herder.statuses.get(job).unwrap_or_else(|| json!({"state": state::UNASSIGNED, "worker_id": ""}));
+    let mut status =
+        herder.statuses.get(job).unwrap_or_else(|| json!({"state": JobState::Unassigned.as_str(), "worker_id": ""}));
     if let Some(fields) = status.as_object_mut() {
         // The stored status becomes that of the REST API, which has no generation, and a trace only after a failure.
         fields.retain(|name, value| name != "generation" && !(name == "trace" && value.is_null()));
@@ -67,11 +69,11 @@ pub(super) async fn require_running(herder: &Herder, name: &str) -> ApiResult<()
     let deadline = Instant::now() + STATUS_DELAY;
     loop {
         let states = [Job::connector(name), Job::task(name, 0)].map(|job| of_job(herder, &job)["state"].clone());
-        let is = |wanted: &str| states.iter().any(|state| state == wanted);
+        let is = |wanted: JobState| states.iter().any(|state| state == wanted.as_str());
         let obstacle = match () {
-            () if is(state::STOPPED) => format!("is stopped; run `vltava connect resume {name}`"),
-            () if is(state::PAUSED) => format!("is paused; run `vltava connect resume {name}`"),
-            () if is(state::FAILED) => {
+            () if is(JobState::Stopped) => format!("is stopped; run `vltava connect resume {name}`"),
+            () if is(JobState::Paused) => format!("is paused; run `vltava connect resume {name}`"),
+            () if is(JobState::Failed) => {
                 format!("has failed; remove the cause that `vltava connect status {name}` shows")
             }
             () => return Ok(()),
@@ -126,8 +128,8 @@ pub(super) async fn restart(call: &Call, name: &str) -> Reply {
         return empty(StatusCode::NO_CONTENT);
     }
     let mark = |status: &mut Value| {
-        if !only_failed || status["state"] == state::FAILED {
-            status["state"] = state::RESTARTING.into();
+        if !only_failed || status["state"] == JobState::Failed.as_str() {
+            status["state"] = JobState::Restarting.as_str().into();
         }
     };
     let mut status = before?;

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 use types::Backoff;
+use vltava_client::JobState;
 
 use super::log::{Entry, LogSettings, TopicLog};
 use crate::job::Job;
@@ -22,16 +23,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const TOPIC_PREFIX: &str = "status-topic-";
 /// The field of a status with the conditions of its job, the problems that it has now. It is absent if there are none.
 pub(crate) const CONDITIONS: &str = "conditions";
-
-/// The states in a status.
-pub(crate) mod state {
-    pub(crate) const UNASSIGNED: &str = "UNASSIGNED";
-    pub(crate) const RUNNING: &str = "RUNNING";
-    pub(crate) const PAUSED: &str = "PAUSED";
-    pub(crate) const STOPPED: &str = "STOPPED";
-    pub(crate) const FAILED: &str = "FAILED";
-    pub(crate) const RESTARTING: &str = "RESTARTING";
-}
 
 /// Values by the keys of their records. Null is a tombstone.
 #[derive(Default)]
@@ -61,7 +52,8 @@ impl Tables {
         // Such a late write is another worker's UNASSIGNED, or has an earlier generation of the workers' group.
         if let Some(own) = self.own.get(&key)
             && value["worker_id"] != own["worker_id"]
-            && (value["state"] == state::UNASSIGNED || value["generation"].as_i64() < own["generation"].as_i64())
+            && (value["state"] == JobState::Unassigned.as_str()
+                || value["generation"].as_i64() < own["generation"].as_i64())
         {
             self.pending.insert(key.clone(), own.clone());
         }
@@ -149,7 +141,7 @@ impl StatusStore {
         // The rest of the key must be a number, because another connector's name may begin with this one's and a
         // hyphen.
         let mut tasks = keys.filter(|key| key.strip_prefix(&prefix).is_some_and(|task| task.parse::<u32>().is_ok()));
-        tasks.any(|key| tables.get(key).is_some_and(|status| status["state"] != state::UNASSIGNED))
+        tasks.any(|key| tables.get(key).is_some_and(|status| status["state"] != JobState::Unassigned.as_str()))
     }
 
     /// The topics that a connector has used since the last reset, in order.

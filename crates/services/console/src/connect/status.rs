@@ -11,6 +11,7 @@ use reqwest::{Method, StatusCode};
 use serde::Serialize;
 use serde_json::Value;
 use types::{SharedSort, TopicPartition};
+use vltava_client::JobState;
 
 use super::secrets::Masker;
 use super::topics::Configured;
@@ -21,7 +22,6 @@ use crate::groups::lag::{self, Lag};
 use crate::history::{self, Panel};
 use crate::pages::{self, Pages, Position};
 
-const FAILED: &str = "FAILED";
 /// The list shows this much of the first line of an error.
 const ERROR_CHARS: usize = 200;
 const MASKED_ERROR: &str = "The error is hidden, because it can quote masked fields. The worker's log has it.";
@@ -105,16 +105,20 @@ impl Job {
         rest.unwrap_or(trace).trim_start_matches(": ")
     }
 
+    fn is_in(&self, state: JobState) -> bool {
+        self.state == state.as_str()
+    }
+
     fn label(&self) -> String {
         self.state.to_lowercase()
     }
 
     /// The CSS class of the state.
     fn tone(&self) -> &'static str {
-        match self.state.as_str() {
-            "RUNNING" => "ok",
-            FAILED => "bad",
-            "PAUSED" | "STOPPED" => "",
+        match JobState::parse(&self.state) {
+            Some(JobState::Running) => "ok",
+            Some(JobState::Failed) => "bad",
+            Some(JobState::Paused | JobState::Stopped) => "",
             _ => "warn",
         }
     }
@@ -196,24 +200,37 @@ impl Connector {
         std::iter::once(&self.instance).chain(&self.tasks)
     }
 
-    fn tasks_in(&self, state: &str) -> usize {
-        self.tasks.iter().filter(|task| task.state == state).count()
+    fn tasks_in(&self, state: JobState) -> usize {
+        self.tasks.iter().filter(|task| task.is_in(state)).count()
+    }
+
+    fn running_tasks(&self) -> usize {
+        self.tasks_in(JobState::Running)
+    }
+
+    fn failed_tasks(&self) -> usize {
+        self.tasks_in(JobState::Failed)
+    }
+
+    fn is_paused(&self) -> bool {
+        self.instance.is_in(JobState::Paused)
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.instance.is_in(JobState::Stopped)
     }
 
     pub(super) fn has_failed(&self) -> bool {
-        self.jobs().any(|job| job.state == FAILED)
+        self.jobs().any(|job| job.is_in(JobState::Failed))
     }
 
     /// The state that pages show. A running connector is failed if all its tasks are, and degraded if some of them do
     /// not run. It is stalled if a task is, and none has failed.
     pub(crate) fn label(&self) -> String {
-        match self.tasks_in(FAILED) {
-            0 if self.instance.state == "RUNNING" && self.tasks.iter().any(|task| task.is_stalled) => {
-                "stalled".to_owned()
-            }
-            _ if self.instance.state != "RUNNING" || self.tasks_in("RUNNING") == self.tasks.len() => {
-                self.instance.label()
-            }
+        let is_running = self.instance.is_in(JobState::Running);
+        match self.failed_tasks() {
+            0 if is_running && self.tasks.iter().any(|task| task.is_stalled) => "stalled".to_owned(),
+            _ if !is_running || self.running_tasks() == self.tasks.len() => self.instance.label(),
             failed if failed == self.tasks.len() => "failed".to_owned(),
             _ => "degraded".to_owned(),
         }
