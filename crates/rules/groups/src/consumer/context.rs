@@ -184,6 +184,11 @@ impl<'a> DecisionContext<'a> {
         let step = Step { group, target_epoch, target, subscribed: &subscribed, has_subscription_changed, owned };
         // The step fails only for a member in a state that a newer version has written.
         let after = step.take(member)?;
+        // An unchanged epoch can be from a stored record, so only a new one is checked.
+        debug_assert!(
+            after.epoch == member.epoch || after.epoch <= target_epoch,
+            "a member gets an epoch above the target's"
+        );
         if after != *member {
             draft.write(ConsumerEntry::assignment(&change.id, &after));
         }

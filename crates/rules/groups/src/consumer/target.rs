@@ -41,6 +41,7 @@ impl Draft<'_> {
         // After an overflow the epoch starts again, because zero and negative epochs mean a join or a leave in
         // requests.
         let epoch = group.epoch.max(INITIAL_EPOCH).checked_add(1).unwrap_or(INITIAL_EPOCH);
+        debug_assert!(epoch > group.epoch || group.epoch == i32::MAX, "the group epoch does not rise");
         self.write(ConsumerEntry::epoch(epoch, hash));
         self.rebalance = Some((reason, member_id.cloned()));
     }
@@ -56,6 +57,7 @@ impl Draft<'_> {
     /// the present target is for an older epoch. `wall_ms` is the time now, and becomes the target's timestamp.
     pub(super) fn update_target(&mut self, topics: &Topics, options: &ConsumerOptions, wall_ms: i64) -> Target {
         let group = self.group();
+        debug_assert!(group.epoch > group.target_epoch, "the target's epoch would not rise");
         let since_ms = wall_ms.saturating_sub(group.target_timestamp);
         // A clock that was set back must not keep a group waiting.
         // A timestamp of zero means that the last target was computed long ago, or never.

@@ -55,6 +55,8 @@ impl Draft {
     /// changed.
     pub(super) fn bump_epoch(&mut self, topics: &Topics) {
         let epoch = self.group.epoch.max(self.group.target_epoch).max(INITIAL_EPOCH).saturating_add(1);
+        debug_assert!(epoch > self.group.epoch || epoch == i32::MAX, "the group epoch does not rise");
+        debug_assert!(epoch > self.group.target_epoch || epoch == i32::MAX, "no new target is due");
         self.write(Entry::Group(Some((epoch, topics.hash_of(self.group.subscribed_topics())))));
     }
 

@@ -60,7 +60,10 @@ impl Draft {
     /// Starts a rebalance with a group epoch above the target's, so that a new target assignment is due. `basis` is
     /// what the epoch depends on besides the members: the topics, the topology and the number of standbys.
     pub(super) fn bump_epoch(&mut self, basis: Basis, reason: RebalanceReason, member_id: &Str) {
-        self.write(basis.to_entry(self.group.epoch.max(self.group.target_epoch).saturating_add(1)));
+        let epoch = self.group.epoch.max(self.group.target_epoch).saturating_add(1);
+        debug_assert!(epoch > self.group.epoch || epoch == i32::MAX, "the group epoch does not rise");
+        debug_assert!(epoch > self.group.target_epoch || epoch == i32::MAX, "no new target is due");
+        self.write(basis.to_entry(epoch));
         self.rebalance = Some((reason, member_id.clone()));
     }
 }

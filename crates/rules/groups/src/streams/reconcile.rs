@@ -59,6 +59,7 @@ pub(super) fn next(
         let progress = if tasks == *target { Progress::Stable } else { Progress::UnreleasedTasks };
         Assignment { epoch: target_epoch, progress, tasks, ..Default::default() }
     };
+    debug_assert!(next.revoking.is_empty() || next.epoch == current.epoch, "a revoking member gets a new epoch");
 
     // A member that misses the response with its new epoch may still send the previous one without being fenced.
     next.previous_epoch = if next.epoch == current.epoch { current.previous_epoch } else { current.epoch };
