@@ -31,13 +31,52 @@ pub(super) struct Job {
     pub(super) has_placement: bool,
 }
 
+/// Whether a plan is running, or how it has ended.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum RunState {
+    /// This node has not run a plan yet. No page shows this state.
+    #[default]
+    Idle,
+    Running,
+    Done,
+    Interrupted,
+    Failed,
+}
+
+impl RunState {
+    /// The text in pages and in the log.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            RunState::Idle => "idle",
+            RunState::Running => "running",
+            RunState::Done => "done",
+            RunState::Interrupted => "interrupted",
+            RunState::Failed => "failed",
+        }
+    }
+
+    /// The CSS class of the state.
+    pub(crate) fn tone(self) -> &'static str {
+        match self {
+            RunState::Done => "ok",
+            RunState::Idle | RunState::Running => "info",
+            RunState::Interrupted | RunState::Failed => "bad",
+        }
+    }
+
+    /// Whether the run has ended before its plan was complete.
+    pub(crate) fn has_ended_early(self) -> bool {
+        matches!(self, RunState::Interrupted | RunState::Failed)
+    }
+}
+
 /// The latest run of this node. It is shown to users who may list the reassignments.
 #[derive(Clone, Default, Serialize)]
 pub(crate) struct Status {
     pub(crate) title: String,
     pub(crate) user: Option<String>,
-    /// `running`, `done`, `interrupted` or `failed`.
-    pub(crate) state: &'static str,
+    pub(crate) state: RunState,
     /// Each pair is the finished part and the total.
     pub(crate) moves: (usize, usize),
     /// The copied bytes.
@@ -62,12 +101,12 @@ pub(crate) struct Runs {
 impl Runs {
     /// `None` if this node has not run a plan yet.
     pub(crate) fn status(&self) -> Option<Status> {
-        Some(self.status.lock().clone()).filter(|status| !status.state.is_empty())
+        Some(self.status.lock().clone()).filter(|status| status.state != RunState::Idle)
     }
 
     /// Identifies the run in progress.
     pub(super) fn active(&self) -> Option<[u8; 8]> {
-        self.status().filter(|status| status.state == "running").map(|status| status.id)
+        self.status().filter(|status| status.state == RunState::Running).map(|status| status.id)
     }
 
     /// Returns when no further move starts. The controller continues those that have started.
@@ -91,7 +130,7 @@ impl Runs {
             id: runtime::random_bytes(),
             title,
             user,
-            state: "running",
+            state: RunState::Running,
             stop: stop.clone(),
             ..Status::default()
         };
@@ -102,20 +141,20 @@ impl Runs {
             };
             let mut status = runs.status.lock();
             status.state = match result {
-                None => "interrupted",
-                Some(Ok(())) => "done",
+                None => RunState::Interrupted,
+                Some(Ok(())) => RunState::Done,
                 Some(Err(run::Error { subject, error })) => {
                     status.problem =
                         Some(capitalized(&format!("{}: {error}", subject.as_deref().unwrap_or("the run failed"))));
-                    "failed"
+                    RunState::Failed
                 }
             };
-            tracing::info!(user = ?status.user, plan = ?status.title, state = status.state, problem = ?status.problem, "a plan of the console has ended");
+            tracing::info!(user = ?status.user, plan = ?status.title, state = status.state.as_str(), problem = ?status.problem, "a plan of the console has ended");
             // The lock is released only after the final status is stored.
             drop(running);
         };
         crate::records::start_thread("console-plan", Box::new(move || work().boxed_local())).map_err(|error| {
-            self.status.lock().state = "failed";
+            self.status.lock().state = RunState::Failed;
             Error::unavailable(format!("Cannot start a thread for the plan: {error}"))
         })
     }

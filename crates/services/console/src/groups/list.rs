@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use askama::Template;
 use serde::Serialize;
-use vltava_client::GroupState;
+use vltava_client::{GroupKind, GroupState};
 
 use super::lag::{self, Lag, Listed, Positions};
 use super::summaries::{self, Summary};
@@ -120,7 +120,7 @@ pub(crate) async fn show(context: Context) -> Outcome {
 async fn positions_of(context: &Context, groups: &[Summary]) -> Vec<Positions> {
     let listed = groups.iter().map(|group| Listed {
         id: &group.id,
-        is_share: group.kind == "share",
+        is_share: group.kind.eq_ignore_ascii_case(GroupKind::Share.name()),
         has_members: group.state != GroupState::Empty.as_str(),
     });
     lag::of_listed(context, &Vec::from_iter(listed)).await
