@@ -3,7 +3,7 @@
 //! ```text
 //! Streams ──▶ supervisor thread: state directory, database, global tables        instance.rs, global.rs
 //!               ├─▶ stream threads: process, produce, commit                     worker.rs, output.rs
-//!               │     └─ tasks with a main consumer and a restore consumer       tasks.rs, hosted.rs
+//!               │     └─ tasks with a main consumer and a restore consumer       tasks.rs, tasks/, hosted.rs
 //!               └─▶ tokio runtime: connections, and one group member per thread  group/
 //! ```
 //!
