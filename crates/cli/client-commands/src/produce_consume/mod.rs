@@ -4,7 +4,7 @@
 //! | question | file |
 //! |---|---|
 //! | How does a line become a record? | `line_format.rs` |
-//! | How do JSON values and CSV rows become records? | `json_values.rs`, `csv_rows.rs`, `csv_rows/`, `escapes.rs`, `columns.rs` |
+//! | How do JSON values and CSV rows become records? | `json_values.rs`, `csv_rows.rs`, `csv_rows/`, `escapes.rs`, `columns.rs`, `columns/` |
 //! | Which value does a cell have? | `cells/` |
 //! | What is checked before a file is sent? | `produce/check.rs`, `produce/limits.rs` |
 //! | Which partition does a key get? | `produce/placement.rs` |
