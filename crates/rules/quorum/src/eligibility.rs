@@ -138,6 +138,11 @@ impl Quorum {
         let end = EpochEnd { epoch: request.last_epoch, end_offset: request.end_offset };
         self.eligibility.record_log_end(request.candidate.id, end);
 
+        // This replica would not follow the candidate, and can elect itself.
+        if self.has_committed_alone() {
+            return false;
+        }
+
         // Without the candidate's summary there are no voters to wait for, which turns rule 2 off.
         let voters = self.eligibility.sender_voters.as_deref().unwrap_or_default();
         // The candidate must also have everything that this replica itself knows to be committed.

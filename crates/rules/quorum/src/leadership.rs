@@ -152,7 +152,7 @@ impl Quorum {
     /// Returns true if this replica is the only voter and has committed the last epoch of its log on its own.
     ///
     /// In that case no other node of its quorum can lead this or a later epoch: a voter from an earlier voter set needs
-    /// this replica's vote, and has an older log. Any other leader must belong to a different quorum with the same
+    /// this replica's vote, which `supports` rejects. Any other leader must belong to a different quorum with the same
     /// cluster id. Its log has different records at the same offsets and epochs, so fetching from it would merge two
     /// unrelated logs.
     pub(crate) fn has_committed_alone(&self) -> bool {

@@ -359,6 +359,25 @@ impl Quorum {
         self.membership.voters().contains(&self.options.local)
     }
 
+    /// Returns true if this replica starts an election when it finds no leader.
+    ///
+    /// A voter does, and so does a removed voter until it knows that its removal is committed. A replica that lacks the
+    /// removal may still need this replica's vote, and cannot get it with its shorter log. So only this replica may be
+    /// able to win. Its own vote does not count, and it resigns when the removal is committed (Raft's dissertation,
+    /// section 4.2.2).
+    pub(crate) fn starts_elections(&self) -> bool {
+        self.is_voter() || self.has_uncommitted_removal()
+    }
+
+    /// Returns true if the last Voters record has removed this controller, and is not known to be committed.
+    fn has_uncommitted_removal(&self) -> bool {
+        let Some(offset) = self.membership.voters_offset() else { return false };
+        let previous_voters = self.membership.voters_before(offset);
+        let was_voter = previous_voters.is_some_and(|voters| voters.contains(&self.options.local));
+        let is_committed = offset < self.history.committed.end_offset;
+        self.options.can_become_voter && was_voter && !self.is_voter() && !is_committed
+    }
+
     /// The address of a voter on the listener that requests go to.
     pub(crate) fn voter_destination(&self, id: NodeId) -> Option<Destination> {
         self.membership.voters().destination(id, &self.options.listener)

@@ -45,8 +45,8 @@ impl Quorum {
         out: &mut Vec<Output>,
     ) {
         assert!(epoch >= self.election.epoch, "the epoch must not decrease");
-        // An observer never starts an election, so it has no deadline.
-        let deadline = if self.is_voter() { Some(self.remaining_deadline(now)) } else { None };
+        // A replica that starts no election needs no deadline.
+        let deadline = if self.starts_elections() { Some(self.remaining_deadline(now)) } else { None };
         let voted = if epoch == self.election.epoch { self.election.voted } else { None };
         self.election = Election { epoch, leader_id, voted };
         self.leader_endpoints = Endpoints::default();
@@ -89,7 +89,7 @@ impl Quorum {
     /// Starts a pre-vote round, without changing the epoch or the vote.
     pub(crate) fn become_prospective(&mut self, now: Now, out: &mut Vec<Output>) {
         // No election starts while a downloaded snapshot is replacing the log.
-        if !self.is_voter() || self.installing.is_some() {
+        if !self.starts_elections() || self.installing.is_some() {
             return;
         }
         let votes = self.new_votes();
@@ -190,7 +190,7 @@ impl Quorum {
     }
 
     pub(crate) fn unattached_role(&mut self, now: Now) -> Role {
-        let deadline = if self.is_voter() { Some(self.election_deadline(now)) } else { None };
+        let deadline = if self.starts_elections() { Some(self.election_deadline(now)) } else { None };
         Role::unattached(deadline)
     }
 

@@ -18,7 +18,7 @@ pub(crate) struct Votes {
 }
 
 impl Votes {
-    /// Starts a round in which `local` has voted for itself.
+    /// Starts a round in which `local` has voted for itself, if it is a voter.
     pub(crate) fn new(voters: &VoterSet, local: NodeId) -> Votes {
         let voters: BTreeMap<NodeId, ReplicaKey> = voters.iter().map(|voter| (voter.key.id, voter.key)).collect();
         let granted = voters.keys().copied().filter(|&id| id == local).collect();

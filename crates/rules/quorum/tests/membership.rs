@@ -246,6 +246,60 @@ fn removed_leader_resigns_when_the_other_voters_commit_the_removal() {
     assert_eq!(script.quorum.role(), RoleName::Resigned);
 }
 
+/// The log of node 1, whose last record removes it from voters 1 and 2.
+fn log_with_own_removal() -> RecoveredLog {
+    RecoveredLog {
+        end_offset: 5,
+        synced_end_offset: 5,
+        epochs: vec![EpochStart { epoch: 1, start_offset: 0 }],
+        kraft_versions: vec![(1, 1)],
+        voters: vec![(2, voters(&[1, 2])), (4, voters(&[2]))],
+        ..RecoveredLog::default()
+    }
+}
+
+/// Node 2 may lack the removal. It then needs the vote of node 1, which has the longer log and so cannot grant it.
+#[test]
+fn removed_voter_is_elected_to_commit_its_removal() {
+    let mut script = Script::start(dynamic_options(), None, &log_with_own_removal());
+    script.pass(2_000);
+    assert_eq!(script.quorum.role(), RoleName::Prospective, "its own vote does not count");
+    script.respond_to_vote(2, true, hint(1, None));
+    script.respond_to_vote(2, true, hint(2, None));
+    assert_eq!(script.quorum.append_epoch(), Some(2));
+
+    script.synced(6);
+    assert_eq!(script.quorum.high_watermark(), None, "its own log does not count");
+    fetch_from(&mut script, 2, 6);
+    assert_eq!((script.quorum.high_watermark(), script.quorum.role()), (Some(6), RoleName::Resigned));
+
+    let lines = script.pass(20_000);
+    assert!(!lines.iter().any(|line| line.starts_with("send pre-vote")), "{lines:?}");
+    assert_eq!(script.quorum.role(), RoleName::Unattached);
+}
+
+#[test]
+fn removed_voter_starts_no_election_if_the_removal_is_committed_or_it_is_only_a_broker() {
+    let committed = vec![quorum::EpochEnd { epoch: 1, end_offset: 5 }];
+    let committed_log = RecoveredLog { committed, ..log_with_own_removal() };
+    let mut broker_options = dynamic_options();
+    broker_options.can_become_voter = false;
+
+    for (options, log) in [(dynamic_options(), committed_log), (broker_options, log_with_own_removal())] {
+        let mut script = Script::start(options, None, &log);
+        let lines = script.pass(20_000);
+        assert!(!lines.iter().any(|line| line.starts_with("send pre-vote")), "{lines:?}");
+    }
+}
+
+/// It would not follow that leader, because it takes any other leader for one of another quorum.
+#[test]
+fn sole_voter_that_has_committed_grants_no_vote() {
+    let mut script = leader();
+    script.vote(2, 2, (1, 3), false);
+    assert_eq!(script.quorum.voted_id(), None);
+}
+
 fn update(epoch: i32, id: NodeId, endpoints: Endpoints) -> Request {
     Request::UpdateVoter(UpdateVoterRequest {
         cluster_id: None,

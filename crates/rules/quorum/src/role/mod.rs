@@ -71,10 +71,10 @@ impl Role {
     }
 
     /// The timer deadlines of the role.
-    /// Only a voter starts elections, so an observer has no election or fetch deadline.
+    /// An observer that follows a leader starts no election, so it has no fetch deadline.
     pub(crate) fn timers(&self, is_voter: bool) -> Vec<Duration> {
         match self {
-            Role::Unattached(unattached) => unattached.election_deadline.filter(|_| is_voter).into_iter().collect(),
+            Role::Unattached(unattached) => unattached.election_deadline.into_iter().collect(),
             Role::Prospective(prospective) => vec![prospective.election_deadline],
             Role::Candidate(candidate) => vec![candidate.election_deadline],
             Role::Leader(leader) => leader.timers(),

@@ -17,14 +17,14 @@ use crate::role::Role;
 /// The state of an unattached replica.
 #[derive(Debug)]
 pub(crate) struct Unattached {
-    /// When a voter becomes prospective; `None` for an observer.
+    /// When the replica becomes prospective; `None` if it starts no elections.
     pub(crate) election_deadline: Option<Duration>,
 }
 
 impl Quorum {
-    /// Runs a voter's election timer, and looks for the leader.
+    /// Runs the election timer, and looks for the leader.
     pub(crate) fn poll_unattached(&mut self, now: Now, out: &mut Vec<Output>) {
-        if self.is_voter() && !self.shutting_down {
+        if self.starts_elections() && !self.shutting_down {
             let Role::Unattached(Unattached { election_deadline }) = self.role else { return };
             match election_deadline {
                 // No election starts while a downloaded snapshot is replacing the log.

@@ -102,7 +102,7 @@ impl World {
         if let Some(leader) = self.random.pick(&leaders).filter(|_| self.plan.dynamic) {
             let voters: Vec<NodeId> = self.quorum(leader).expect("it leads").voters().ids().collect();
             let outside: Vec<NodeId> = self.nodes.keys().copied().filter(|id| !voters.contains(id)).collect();
-            let request = if self.random.chance(50) && voters.len() > 2 {
+            let request = if self.random.chance(50) && voters.len() > 1 {
                 self.random
                     .pick(&voters)
                     .map(|id| Request::RemoveVoter(RemoveVoterRequest { cluster_id: None, voter: key(id) }))
