@@ -54,6 +54,8 @@ pub(super) struct View {
     pub(super) broker_epoch: i64,
     /// The offset up to which this node has applied the metadata.
     pub(super) published_offset: Offset,
+    /// The session that this broker's last heartbeat has renewed is over.
+    pub(super) has_session_expired: bool,
 }
 
 /// A listener to probe. The epoch is the broker's, or the quorum's for a controller.
@@ -377,10 +379,14 @@ impl Detector {
     /// Reports when the lease has ended or begun again. A node that wakes from a pause may still lead, so it gets the
     /// time to renew its lease. Otherwise it would reject the writes that wait in its sockets. The lease of `grants.rs`
     /// delays their acknowledgement until that is known.
+    ///
+    /// A broker whose session has expired gets no such time. Its next heartbeat renews the session even if its metadata
+    /// is stale, so only a probe shows that it still leads.
     fn judge_lease(&mut self, now: Duration, out: &mut Vec<Output>) {
         let holds = self.lease_end.is_none_or(|end| now < end);
         let is_waking = self.was_paused(now) || now < self.lease_kept_until;
-        let has_lost_lease = !holds && (self.has_lost_lease || !is_waking);
+        let may_still_lead = is_waking && !self.view.has_session_expired;
+        let has_lost_lease = !holds && (self.has_lost_lease || !may_still_lead);
 
         if has_lost_lease != self.has_lost_lease {
             self.has_lost_lease = has_lost_lease;

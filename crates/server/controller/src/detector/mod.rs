@@ -333,6 +333,7 @@ impl FailureDetector {
             brokers: brokers.iter().copied().collect(),
             broker_epoch: self.cluster.broker_epoch(),
             published_offset: self.cluster.published_offset(),
+            has_session_expired: !self.lease.has_session(now),
         };
 
         self.renew_ack_lease(|grants| grants.tick(now, &view, self.decided_offset()));

@@ -50,8 +50,13 @@ impl Lease {
         self.by_probe.store(holds, Ordering::Relaxed);
     }
 
+    /// Whether the session that the last heartbeat has renewed still lasts.
+    pub fn has_session(&self, now: Duration) -> bool {
+        millis(now) < self.by_heartbeat.load(Ordering::Relaxed)
+    }
+
     fn holds(&self, now: Duration) -> bool {
-        millis(now) < self.by_heartbeat.load(Ordering::Relaxed) && self.by_probe.load(Ordering::Relaxed)
+        self.has_session(now) && self.by_probe.load(Ordering::Relaxed)
     }
 }
 

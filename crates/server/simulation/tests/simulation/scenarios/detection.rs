@@ -210,3 +210,19 @@ fn half_open_connections_are_replaced_without_an_election() {
         assert_eq!((world.registration().leader_epoch, world.unsettled(true)), (epoch, None));
     }
 }
+
+/// The controller unfences a broker at its first heartbeat, although the broker may not know of its successor yet.
+#[test]
+fn leader_that_wakes_after_its_session_rejects_writes_until_it_has_the_metadata() {
+    let mut world = cluster(&separate(), &[A, B, C], &[]);
+    let owner = world.machine(A).owner;
+    world.executor.pause(owner);
+    world.run_for(15_000);
+    assert!(leads(&world, B) || leads(&world, C));
+
+    world.stall_publisher(A, 1_000);
+    world.executor.resume(owner);
+    world.run_for(300);
+    assert!(leads(&world, A), "the metadata is still stale");
+    assert_eq!(write_with_acks_1(&mut world, A), ErrorCode::NotLeaderOrFollower);
+}
