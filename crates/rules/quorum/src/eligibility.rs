@@ -7,6 +7,7 @@
 //! 3. The exception is a new cluster. While no peer reports committed records, a voter with an empty log may vote for a
 //!    candidate with an empty log. After that vote, its log counts as complete.
 //! 4. A voter that cannot write its log does not become a candidate.
+//! 5. A sole voter that has committed records on its own rejects every candidate.
 //!
 //! Rule 2 does not apply to a candidate that sends no `LogSummary`, such as Apache Kafka.
 //! A `LogSummary` accompanies Vltava's quorum messages, with the sender's log end, committed position and voters.
@@ -138,7 +139,7 @@ impl Quorum {
         let end = EpochEnd { epoch: request.last_epoch, end_offset: request.end_offset };
         self.eligibility.record_log_end(request.candidate.id, end);
 
-        // This replica would not follow the candidate, and can elect itself.
+        // Rule 5. This replica would not follow the candidate, and can elect itself.
         if self.has_committed_alone() {
             return false;
         }

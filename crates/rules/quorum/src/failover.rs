@@ -109,7 +109,7 @@ impl Quorum {
 
     /// Brings the start of the next pre-vote round forward to `instant`.
     fn campaign_by(&mut self, instant: Duration) {
-        // In each of these roles, the expiry of this deadline starts a pre-vote. An unattached observer has none.
+        // In each of these roles, the expiry of this deadline starts a pre-vote, if the replica starts elections.
         let deadline = match &mut self.role {
             Role::Follower(follower) => Some(&mut follower.fetch_deadline),
             Role::Unattached(unattached) => unattached.election_deadline.as_mut(),

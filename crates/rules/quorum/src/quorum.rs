@@ -361,10 +361,9 @@ impl Quorum {
 
     /// Returns true if this replica starts an election when it finds no leader.
     ///
-    /// A voter does, and so does a removed voter until it knows that its removal is committed. A replica that lacks the
-    /// removal may still need this replica's vote, and cannot get it with its shorter log. So only this replica may be
-    /// able to win. Its own vote does not count, and it resigns when the removal is committed (Raft's dissertation,
-    /// section 4.2.2).
+    /// A voter does, and so does a removed voter until it knows that its removal is committed. A voter that lacks the
+    /// removal may need this replica's vote, but its log is shorter. Then only this replica can win. Its own vote does
+    /// not count, and it resigns when the removal is committed (the Raft dissertation, section 4.2.2).
     pub(crate) fn starts_elections(&self) -> bool {
         self.is_voter() || self.has_uncommitted_removal()
     }
@@ -374,8 +373,10 @@ impl Quorum {
         let Some(offset) = self.membership.voters_offset() else { return false };
         let previous_voters = self.membership.voters_before(offset);
         let was_voter = previous_voters.is_some_and(|voters| voters.contains(&self.options.local));
+        // Votes are counted by node id, so this replica's vote would count for another directory of its node.
+        let is_removed = self.membership.voters().get(self.options.local.id).is_none();
         let is_committed = offset < self.history.committed.end_offset;
-        self.options.can_become_voter && was_voter && !self.is_voter() && !is_committed
+        self.options.can_become_voter && was_voter && is_removed && !is_committed
     }
 
     /// The address of a voter on the listener that requests go to.
@@ -504,7 +505,7 @@ impl Machine for Quorum {
         if self.needs_poll {
             return Some(self.polled_at + self.write_times.total);
         }
-        let timers = self.role.timers(self.is_voter()).into_iter().chain(self.connections.deadlines());
+        let timers = self.role.timers(self.starts_elections()).into_iter().chain(self.connections.deadlines());
         // An expired deadline is left out, or the driver would tick without a pause.
         let next = timers.chain(self.heartbeat_deadline()).filter(|instant| *instant > self.polled_at).min()?;
         Some(next + self.write_times.total)

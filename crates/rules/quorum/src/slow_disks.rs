@@ -70,7 +70,7 @@ impl Quorum {
         let latest = self.polled_at + Duration::from_millis(longest_timer_ms.max(0) as u64) + extension;
 
         let deadline = match &mut self.role {
-            // An observer has no election deadline.
+            // A replica that starts no elections has no deadline.
             Role::Unattached(unattached) => unattached.election_deadline.as_mut(),
             Role::Prospective(prospective) => Some(&mut prospective.election_deadline),
             Role::Candidate(candidate) => Some(&mut candidate.election_deadline),

@@ -194,7 +194,7 @@ impl Quorum {
         Role::unattached(deadline)
     }
 
-    /// The tally for a new round, with this replica's own vote.
+    /// The tally for a new round, with this replica's own vote if it is a voter.
     fn new_votes(&self) -> Votes {
         let votes = Votes::new(self.membership.voters(), self.options.local.id);
         // A replica that must not lead cannot win its round.

@@ -292,6 +292,41 @@ fn removed_voter_starts_no_election_if_the_removal_is_committed_or_it_is_only_a_
     }
 }
 
+/// Without the record, nodes 3 and 4 need three of four votes, and node 1 has the longer log.
+#[test]
+fn removed_follower_starts_an_election_when_its_leader_is_lost() {
+    let history = vec![(2, voters(&[1, 2, 3, 4])), (4, voters(&[2, 3, 4]))];
+    let log = RecoveredLog { voters: history, ..log_with_own_removal() };
+    let mut script = Script::start(dynamic_options(), None, &log);
+    script.begin(2, 1);
+    assert_eq!(script.quorum.role(), RoleName::Follower);
+
+    script.pass(2_500);
+    assert_eq!(script.quorum.role(), RoleName::Prospective);
+    script.respond_to_vote(3, true, hint(1, None));
+    script.respond_to_vote(4, true, hint(1, None));
+    assert_eq!(script.quorum.role(), RoleName::Candidate);
+}
+
+#[test]
+fn removed_voter_does_not_skip_the_pre_vote() {
+    let mut script = Script::start(dynamic_options(), None, &log_with_own_removal());
+    script.pass(2_000);
+    assert_eq!(script.quorum.role(), RoleName::Prospective);
+    script.respond(2, Err(ErrorCode::UnsupportedVersion));
+    assert_eq!(script.quorum.epoch(), 1);
+}
+
+#[test]
+fn replica_starts_no_election_as_another_directory_of_its_node() {
+    let other_directory = quorum::ReplicaKey::new(1, types::Uuid::from_random([99; 16]));
+    let replaced = VoterSet::new([Voter { key: other_directory, ..voter(1) }, voter(2)]).expect("valid");
+    let log = RecoveredLog { voters: vec![(2, voters(&[1, 2])), (4, replaced)], ..log_with_own_removal() };
+    let mut script = Script::start(dynamic_options(), None, &log);
+    let lines = script.pass(20_000);
+    assert!(!lines.iter().any(|line| line.starts_with("send pre-vote")), "{lines:?}");
+}
+
 /// It would not follow that leader, because it takes any other leader for one of another quorum.
 #[test]
 fn sole_voter_that_has_committed_grants_no_vote() {

@@ -81,9 +81,8 @@ impl Quorum {
             return respond(self, ErrorCode::InvalidVoterKey, false);
         }
 
-        // `supports` returns false if the candidate lacks a record that is known to be committed, or if this replica
-        // may have lost records and another voter may be ahead of the candidate. The comparison is Raft's rule that the
-        // candidate's log must be at least as recent.
+        // `supports` applies the rules of `eligibility.rs`. The comparison is Raft's rule that the candidate's log must
+        // be at least as recent.
         let own_end = (self.log.last_epoch(), self.log.end_offset());
         let up_to_date = self.supports(request) && (request.last_epoch, request.end_offset) >= own_end;
         // `grants` also allows only one vote per epoch, and no pre-vote while this replica has a working leader.
@@ -115,7 +114,7 @@ impl Quorum {
         let deadline = self.election_deadline(now);
         match &mut self.role {
             Role::Unattached(unattached) => {
-                // An observer has no election timer.
+                // A replica that starts no elections has no timer.
                 if let Some(running) = &mut unattached.election_deadline {
                     *running = deadline;
                 }

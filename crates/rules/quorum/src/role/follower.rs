@@ -57,7 +57,7 @@ impl Quorum {
         }
         let is_voter = self.is_voter();
         // No election starts while a downloaded snapshot is replacing the log.
-        if is_voter && follower.fetch_deadline <= now.monotonic && self.installing.is_none() {
+        if self.starts_elections() && follower.fetch_deadline <= now.monotonic && self.installing.is_none() {
             self.become_prospective(now, out);
             return;
         }

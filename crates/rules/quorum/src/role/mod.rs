@@ -23,7 +23,7 @@ use crate::replica::ReplicaKey;
 /// The name of a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RoleName {
-    /// No reachable leader is known. The replica looks for one, and a voter also runs its election timer.
+    /// No reachable leader is known. The replica looks for one, and runs its election timer if it has one.
     Unattached,
     /// Requests pre-votes.
     Prospective,
@@ -71,15 +71,17 @@ impl Role {
     }
 
     /// The timer deadlines of the role.
-    /// An observer that follows a leader starts no election, so it has no fetch deadline.
-    pub(crate) fn timers(&self, is_voter: bool) -> Vec<Duration> {
+    /// A replica that starts no elections has no election or fetch deadline.
+    pub(crate) fn timers(&self, starts_elections: bool) -> Vec<Duration> {
         match self {
-            Role::Unattached(unattached) => unattached.election_deadline.into_iter().collect(),
+            Role::Unattached(unattached) => {
+                unattached.election_deadline.filter(|_| starts_elections).into_iter().collect()
+            }
             Role::Prospective(prospective) => vec![prospective.election_deadline],
             Role::Candidate(candidate) => vec![candidate.election_deadline],
             Role::Leader(leader) => leader.timers(),
             // At `update_deadline`, a follower checks its own entry in the voter set.
-            Role::Follower(follower) if is_voter => vec![follower.fetch_deadline, follower.update_deadline],
+            Role::Follower(follower) if starts_elections => vec![follower.fetch_deadline, follower.update_deadline],
             Role::Follower(follower) => vec![follower.update_deadline],
             Role::Resigned(resigned) => vec![resigned.election_deadline],
         }

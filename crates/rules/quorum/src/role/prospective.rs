@@ -163,8 +163,12 @@ impl Quorum {
     }
 
     /// Skips the pre-vote because a voter does not support it.
-    /// Returns true, so that no retry backoff delays the Vote request.
+    /// Returns true if no retry backoff may delay the Vote request.
     pub(crate) fn campaign_without_pre_vote(&mut self, now: Now, out: &mut Vec<Output>) -> bool {
+        // No leader announces itself to a removed voter, which would therefore raise the epoch again and again.
+        if !self.is_voter() {
+            return false;
+        }
         if matches!(self.role, Role::Prospective(_)) {
             self.become_candidate(now, out);
         }

@@ -1,7 +1,7 @@
 //! Unattached: no leader is known, or none that can be reached.
 //!
-//! The replica discovers the leader by fetching from the bootstrap servers, one at a time. A voter can grant its vote,
-//! and becomes prospective if no leader is elected within the election timeout.
+//! The replica discovers the leader by fetching from the bootstrap servers, one at a time. It can grant its vote.
+//! If it starts elections, it becomes prospective when no leader is elected within the election timeout.
 
 use std::time::Duration;
 

@@ -142,7 +142,7 @@ pub(super) struct Detector {
     offered_lease: Option<(Offset, Duration)>,
     /// `None` while no controller can replace this node for its silence.
     lease_end: Option<Duration>,
-    /// After a pause, the lease does not end before this moment.
+    /// After a pause, the lease does not end before this moment, unless the broker's session has expired.
     lease_kept_until: Duration,
     has_lost_lease: bool,
 }

@@ -50,7 +50,7 @@ impl Lease {
         self.by_probe.store(holds, Ordering::Relaxed);
     }
 
-    /// Whether the session that the last heartbeat has renewed still lasts.
+    /// Whether the session that the last heartbeat has renewed still lasts. It is true before the first heartbeat.
     pub fn has_session(&self, now: Duration) -> bool {
         millis(now) < self.by_heartbeat.load(Ordering::Relaxed)
     }

@@ -107,7 +107,7 @@ impl Leader {
         self.voters.len() > 1 && self.check_quorum_deadline <= now.monotonic
     }
 
-    /// False after the leader has appended its own removal from the voter set.
+    /// False once the leader's log has its own removal from the voter set.
     fn is_local_voter(&self) -> bool {
         self.voters.get(&self.local.id).is_some_and(|progress| progress.key.matches(&self.local))
     }
