@@ -3,7 +3,7 @@
 //! 1. A voter rejects a candidate that lacks a record that any peer, including a broker, has reported as committed.
 //! 2. A voter that started with an empty log may have acknowledged records that it no longer has. Until it has caught
 //!    up with a leader, it votes for a candidate only if all other voters have reported their log ends and none is
-//!    ahead of the candidate.
+//!    ahead of the candidate. It rejects a candidate that is a removed voter.
 //! 3. The exception is a new cluster. While no peer reports committed records, a voter with an empty log may vote for a
 //!    candidate with an empty log. After that vote, its log counts as complete.
 //! 4. A voter that cannot write its log does not become a candidate.
@@ -141,6 +141,13 @@ impl Quorum {
 
         // Rule 5. This replica would not follow the candidate, and can elect itself.
         if self.has_committed_alone() {
+            return false;
+        }
+
+        // Rule 2 waits for the voters that the candidate lists, and a removed voter's list may be long out of date.
+        let listed_voters = self.eligibility.sender_voters.as_ref();
+        let is_removed = listed_voters.is_some_and(|voters| !voters.contains(&request.candidate.id));
+        if is_removed && self.eligibility.completeness != Completeness::Complete {
             return false;
         }
 

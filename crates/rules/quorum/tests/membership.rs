@@ -327,6 +327,29 @@ fn replica_starts_no_election_as_another_directory_of_its_node() {
     assert!(!lines.iter().any(|line| line.starts_with("send pre-vote")), "{lines:?}");
 }
 
+/// The quorum may have gained other voters and committed more records since node 1 was removed.
+#[test]
+fn voter_that_has_lost_its_log_rejects_a_removed_voter() {
+    let removed = Script::start(dynamic_options(), None, &log_with_own_removal());
+    let summary = removed.quorum.log_summary();
+    let mut options = QuorumOptions::new(crate::script::CLUSTER, key(2), LISTENER, endpoints(2));
+    options.has_lost_log = true;
+    let mut emptied = Script::start(options, None, &formatted(&[1, 2]));
+
+    let request = Request::Vote(quorum::message::VoteRequest {
+        cluster_id: None,
+        voter: Some(key(2)),
+        candidate: key(1),
+        epoch: 2,
+        last_epoch: 1,
+        end_offset: 5,
+        pre_vote: false,
+    });
+    let input = Input::Request { ticket: 1, listener: LISTENER.into(), request };
+    emptied.quorum.step_from(state_machine::Now::at_ms(0), Some(&summary), input, &mut Vec::new());
+    assert_eq!((emptied.quorum.epoch(), emptied.quorum.voted_id()), (2, None));
+}
+
 /// It would not follow that leader, because it takes any other leader for one of another quorum.
 #[test]
 fn sole_voter_that_has_committed_grants_no_vote() {
