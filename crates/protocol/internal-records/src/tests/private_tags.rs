@@ -24,6 +24,7 @@ const NUMBERS: &[(u32, &str)] = &[
     (10_011, "Fitness"),
     (10_016, "Rebooted"),
     (10_020, "LogSummary"),
+    (10_021, "Responder"),
     (10_030, "Probe"),
     (10_031, "LeaseStamp"),
     (10_032, "LeaseOffset"),
