@@ -78,6 +78,8 @@ const NUMBERS: &[(u32, &str)] = &[
     (10_230, "BalancerCall"),
     (10_231, "BalancerReason"),
     (10_232, "BalancerBacklog"),
+    (10_260, "QuorumReplica"),
+    (10_261, "QuorumLeader"),
     (22_100, "Vltava"),
 ];
 
