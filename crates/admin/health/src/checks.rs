@@ -5,9 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use conditions::ClientImpact;
 use conditions::table::cluster::TOO_FEW_BROKERS;
 use conditions::table::logs::LEADER_UNREACHABLE;
+use conditions::table::nodes::UNRELATED_LOG;
+use conditions::{ClientImpact, Listing};
 use types::{NodeId, SharedSort, TopicPartition};
 use vltava_client::{Admin, AdminError, LogDir};
 use wire::fitness::{Cause, Problem, Stage};
@@ -48,6 +49,11 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
 
     let quorum = match voters {
         Ok(voters) => {
+            // A leader that is a broker has reported its conditions above.
+            if !alive.contains(&voters.leader) {
+                let conditions = voters.conditions.clone();
+                alerts.extend(crate::conditions::findings(Listing { conditions, ..Listing::default() }));
+            }
             snapshot.voters = Some(voters);
             quorum_findings(&snapshot)
         }
@@ -73,10 +79,29 @@ pub async fn examine(admin: &Admin, style: Style) -> Result<(Vec<Finding>, Snaps
         cut_off::explain(&cut_off, finding);
     }
 
+    forbid_deletions_if_logs_differ(&mut all);
+
     // An unfit node is the cause of the other findings, such as a voter that is behind, so its findings come first.
     // `Cause` lists the reasons for being unfit. The sort is a stable `sort_by_key` that compiles to less code.
     all.shared_sort_by_key(|finding| !Cause::ALL.iter().any(|cause| cause.name() == finding.check));
     Ok((all, snapshot))
+}
+
+/// While two metadata logs differ, the active controller may have the wrong one. A log that it does not know, or takes
+/// for outdated, can then be the only copy of a partition.
+fn forbid_deletions_if_logs_differ(findings: &mut [Finding]) {
+    const REMEDY: &str = "delete nothing while the nodes' metadata logs have different histories, because these \
+                          records may exist nowhere else";
+    if findings.iter().all(|finding| finding.check != UNRELATED_LOG.name) {
+        return;
+    }
+    for finding in findings.iter_mut().filter(|finding| finding.remedy.contains("`rm -r ")) {
+        finding.remedy = REMEDY.to_owned();
+        for condition in &mut finding.conditions {
+            condition.remedy = REMEDY.to_owned();
+            condition.command = "vltava cluster health".to_owned();
+        }
+    }
 }
 
 /// Sets the client impact in a finding about one unfit node, which affects clients as long as it leads partitions. The
@@ -184,7 +209,26 @@ pub fn quorum_findings(snapshot: &Snapshot) -> Vec<Finding> {
             finding.remedy += &format!("; if it is lost for good, {}", remedies::replacement(snapshot, id));
         }
     }
+    findings.extend(too_few_voters(snapshot, voters));
     findings
+}
+
+/// The warning for a quorum that tolerates no failure. A single controller is a deliberate choice.
+fn too_few_voters(snapshot: &Snapshot, voters: &Voters) -> Option<Finding> {
+    let count = voters.members.len();
+    let spare = &voters.spare_controllers;
+    if count < 2 && spare.is_empty() {
+        return None;
+    }
+    let mut finding = voters::few_voters(count, "the controller quorum tolerates no failure".to_owned())?;
+    if let Some(&id) = spare.first() {
+        finding.cause += &format!("; {} running without a vote", named_are("controller", spare));
+        finding.remedy = format!("run `vltava quorum add {}` on node {id}", remedies::node_file(snapshot, id));
+    }
+    if !voters.is_dynamic() {
+        finding.remedy.insert_str(0, "make the quorum dynamic with `vltava features upgrade kraft.version=1`; then ");
+    }
+    Some(finding.nodes(spare.iter().copied()))
 }
 
 /// Voters that are behind.
@@ -577,5 +621,31 @@ mod tests {
         };
         assert_eq!(clients_with_full(2), [ClientImpact::Unaffected]);
         assert_eq!(clients_with_full(3), [ClientImpact::Affected; 2]);
+    }
+
+    #[test]
+    fn quorum_that_tolerates_no_failure_is_a_warning_unless_it_is_the_only_controller() {
+        let remedy = |count, spare: &[NodeId]| {
+            let mut voters = Voters { spare_controllers: spare.to_vec(), ..Voters::example(&vec![true; count]) };
+            voters.members[0].directory_id = types::Uuid::METADATA_TOPIC;
+            too_few_voters(&Snapshot::example(3, &[]), &voters).map(|finding| finding.remedy)
+        };
+        assert_eq!([remedy(1, &[]), remedy(3, &[4])], [None, None]);
+        assert!(remedy(2, &[]).unwrap().starts_with("start a further controller"));
+        assert_eq!(remedy(1, &[2]).unwrap(), "run `vltava quorum add /etc/vltava/server.properties` on node 2");
+    }
+
+    #[test]
+    fn no_log_is_to_be_deleted_while_metadata_logs_differ() {
+        let stray = conditions::table::logs::STRAY_LOG.because("unknown").partition("t", 0).path("/d/t-0-stray");
+        let mismatch = UNRELATED_LOG.because("another origin").node(2).with("path", "/d/__cluster_metadata-0");
+        let advises_deletion = |raised: &[&conditions::Condition]| {
+            let conditions = raised.iter().map(|it| it.describe("broker 1", Some(1), 0)).collect();
+            let mut found = crate::conditions::findings(Listing { conditions, ..Listing::default() });
+            forbid_deletions_if_logs_differ(&mut found);
+            format!("{found:?}").contains("rm -r")
+        };
+        assert!(advises_deletion(&[&stray]));
+        assert!(!advises_deletion(&[&stray, &mismatch]));
     }
 }

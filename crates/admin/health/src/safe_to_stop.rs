@@ -1,5 +1,6 @@
 //! Whether every partition and the controller quorum keep working without a node.
 
+use conditions::Listing;
 use types::NodeId;
 use vltava_client::Admin;
 
@@ -54,6 +55,12 @@ pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: S
     for voter in voters.members.iter_mut().filter(|member| is_unfit(member.id)) {
         voter.is_caught_up &=
             !snapshot.unfit.get(&voter.id).into_iter().flatten().any(|problem| problem.cause.stops_node());
+    }
+
+    let unreachable: Vec<NodeId> =
+        voters.members.iter().map(|it| it.id).filter(|&it| voters.is_unreachable(it)).collect();
+    for voter in voters.members.iter_mut().filter(|member| unreachable.contains(&member.id)) {
+        voter.is_caught_up = false;
     }
 
     let stays = |other: NodeId| other != id && snapshot.is_alive(other) && !is_unfit(other);
@@ -120,7 +127,10 @@ pub fn findings(snapshot: &Snapshot, voters: &Voters, id: NodeId, unavoidable: S
     ];
     // Each problem of an unfit node is also reported as a warning, whether or not it affects this stop.
     let unfit = crate::fitness::findings(&snapshot.unfit, Severity::Warning);
-    nodes.into_iter().chain(partitions).flatten().chain(unfit).collect()
+    // The leader's conditions are shown too, because they may be why a voter does not count.
+    let of_leader = crate::conditions::findings(Listing { conditions: voters.conditions, ..Listing::default() });
+    let of_leader = of_leader.into_iter().map(|finding| Finding { severity: Severity::Warning, ..finding });
+    nodes.into_iter().chain(partitions).flatten().chain(unfit).chain(of_leader).collect()
 }
 
 /// The finding that too few voters are caught up without this one. It is unavoidable if the other voters are no
@@ -133,6 +143,9 @@ fn lost_majority(voters: &Voters, id: NodeId, unavoidable: Severity) -> Option<F
         return None;
     }
     let (severity, remedy) = match others >= majority(all) {
+        true if voters.members.iter().any(|member| member.id != id && voters.is_unreachable(member.id)) => {
+            (Severity::Error, "first make the other controllers reachable, and wait until they are caught up")
+        }
         true => (Severity::Error, "start the other controllers and wait until they are caught up"),
         false => (unavoidable, "run at least three voters, or pass --accept-unavoidable"),
     };
@@ -224,6 +237,20 @@ mod tests {
         assert_eq!(errors(&snapshot, &[true, true, false], 2, Severity::Warning), ["quorum-majority"]);
         assert!(errors(&snapshot, &[true, true, false], 3, Severity::Error).is_empty());
         assert!(errors(&snapshot, &[true, true, true, true, false], 1, Severity::Error).is_empty());
+    }
+
+    #[test]
+    fn voter_that_the_leader_cannot_reach_does_not_count() {
+        let mut voters = Voters::example(&[true; 3]);
+        let condition = conditions::table::nodes::CONTROLLER_UNREACHABLE.because("refused").node(3);
+        voters.conditions.push(condition.with("address", "c:9093").describe("controller 1", Some(1), 0));
+        let checks = |id| {
+            let found = findings(&Snapshot::example(0, &[]), &voters, id, Severity::Error);
+            found.iter().map(|it| (it.check, it.severity)).collect::<Vec<_>>()
+        };
+        let warning = ("controller-unreachable", Severity::Warning);
+        assert_eq!(checks(1), [("quorum-majority", Severity::Error), warning]);
+        assert_eq!(checks(3), [warning]);
     }
 
     #[test]

@@ -3,8 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use conditions::table::cluster::FEW_VOTERS;
+use conditions::table::nodes::CONTROLLER_UNREACHABLE;
+use conditions::{Active, Listing};
 use types::{NodeId, TimestampMs};
 use vltava_client::{Admin, AdminError, ConfigResource, DescribeConfigs, QuorumDescription, QuorumReplica};
+use wire::QuorumLeaderReport;
 
 use crate::Style;
 use crate::finding::{Finding, named, named_are};
@@ -16,6 +20,8 @@ use crate::snapshot::Snapshot;
 const MAX_LAG_MS: i64 = 2_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_POLLS: u32 = 20;
+/// The smallest quorum that tolerates a failure.
+const FAULT_TOLERANT_VOTERS: usize = 3;
 
 /// The controller quorum.
 #[derive(Clone, Debug, Default)]
@@ -26,6 +32,10 @@ pub struct Voters {
     pub members: Vec<Voter>,
     /// The nodes that fetch the metadata log and do not vote.
     pub observers: BTreeSet<NodeId>,
+    /// The running controllers that are no voters. Only a leader that runs Vltava tells them from brokers.
+    pub spare_controllers: Vec<NodeId>,
+    /// The leader's conditions about other nodes.
+    pub conditions: Vec<Active>,
 }
 
 /// A voter.
@@ -46,7 +56,7 @@ impl Voters {
     pub async fn read(admin: &Admin, style: Style) -> Result<Voters, AdminError> {
         // `progress` shows the caller's progress line. It takes the steps done, the total, and the next step's name.
         (style.progress)(0, 1, "reading the quorum");
-        let mut quorum = admin.describe_quorum().await?;
+        let (mut quorum, report) = admin.describe_quorum_with_report().await?;
         let mut epoch = quorum.leader_epoch;
         let mut began = leader_time(&quorum);
         // A voter that was caught up recently, but has not fetched since `began`, may be between two fetches or may
@@ -65,7 +75,22 @@ impl Voters {
                 began = leader_time(&quorum);
             }
         }
-        Ok(Voters::fetching_since(&quorum, began))
+        Ok(Voters::fetching_since(&quorum, began).with_report(&quorum, &report))
+    }
+
+    /// Adds what only the leader knows.
+    fn with_report(mut self, quorum: &QuorumDescription, report: &QuorumLeaderReport) -> Voters {
+        let running = quorum.observers.iter().filter(|observer| is_recent(quorum, observer));
+        let controllers = running.map(|observer| observer.id).filter(|id| report.controller_ids.contains(id));
+        self.spare_controllers = controllers.filter(|&id| !self.contains(id)).collect();
+        self.conditions = serde_json::from_slice::<Listing>(&report.conditions).unwrap_or_default().conditions;
+        self
+    }
+
+    /// Whether the leader has found that the node's controller listener does not respond. Such a voter fetches, but
+    /// cannot be asked for its vote.
+    pub fn is_unreachable(&self, id: NodeId) -> bool {
+        self.conditions.iter().any(|it| it.name == CONTROLLER_UNREACHABLE.name && it.subject.node == Some(id))
     }
 
     /// The voters without a wait. One that has stopped within the last two seconds still counts as caught up.
@@ -83,7 +108,7 @@ impl Voters {
             is_replaced: is_replaced(quorum, voter),
         });
         let observers = quorum.observers.iter().map(|observer| observer.id).collect();
-        Voters { leader: quorum.leader, members: members.collect(), observers }
+        Voters { leader: quorum.leader, members: members.collect(), observers, ..Voters::default() }
     }
 
     /// Whether the node is a voter.
@@ -120,6 +145,14 @@ impl Voters {
 /// The smallest majority of this many voters.
 pub fn majority(voters: usize) -> usize {
     voters / 2 + 1
+}
+
+/// The warning for a quorum of `count` voters, if that tolerates no failure. The caller words the problem.
+pub fn few_voters(count: usize, problem: String) -> Option<Finding> {
+    let finding = Finding::warning(FEW_VOTERS.name, problem)
+        .cause(format!("a majority needs all of its voters, because there are fewer than {FAULT_TOLERANT_VOTERS}"))
+        .remedy(format!("start a further controller and run `vltava quorum add {NODE_FILE}` on it"));
+    (count < FAULT_TOLERANT_VOTERS).then_some(finding)
 }
 
 /// Reads the voters. A cluster whose brokers respond while its quorum does not is a finding instead of an error.
@@ -209,7 +242,7 @@ impl Voters {
             is_caught_up,
             is_replaced: false,
         };
-        Voters { leader: 1, members: caught_up.iter().zip(1..).map(voter).collect(), observers: BTreeSet::new() }
+        Voters { leader: 1, members: caught_up.iter().zip(1..).map(voter).collect(), ..Voters::default() }
     }
 }
 

@@ -3,6 +3,7 @@
 mod dev;
 mod help;
 mod operator;
+mod quorum;
 mod tips;
 mod tool_list;
 
@@ -52,7 +53,7 @@ enum Command {
     Configs(client_commands::configs::Configs),
     Cluster(client_commands::cluster::Cluster),
     Mirrors(client_commands::mirrors::Mirrors),
-    Quorum(client_commands::quorum::Quorum),
+    Quorum(quorum::Quorum),
     Features(client_commands::features::Features),
     #[command(name = "logdirs")]
     LogDirs(client_commands::logdirs::LogDirs),

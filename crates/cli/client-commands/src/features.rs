@@ -2,16 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use metadata::MetadataVersion;
-use metadata::features::{FEATURES, METADATA_VERSION};
+use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
 use serde_json::{Value, json};
 use terminal::connect::Connect;
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, dash};
 use terminal::parse;
-use vltava_client::{Admin, Execution, FeatureUpdate, Features as ClusterFeatures, UpgradeType};
+use tokio::time::{Instant, sleep};
+use vltava_client::{Admin, Each, Execution, FeatureUpdate, Features as ClusterFeatures, UpgradeType};
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Only the message tells this rejection from the permanent ones with the code INVALID_UPDATE_VERSION.
+const VOTER_UNKNOWN: &str = "a voter has not reported";
 
 /// Manage the cluster's feature levels.
 #[derive(Debug, Args)]
@@ -189,7 +195,7 @@ async fn update(
     let mut report = Report::new();
     let mut rows = Vec::new();
 
-    for (name, outcome) in admin.update_features(updates.clone(), execution).await {
+    for (name, outcome) in update_when_voters_are_known(admin, &updates, execution).await {
         // The response names only the requested features, so the default is only a safeguard.
         let level = updates.get(&name).map_or(0, |update| update.level);
         let description = match (validate_only, level) {
@@ -208,6 +214,28 @@ async fn update(
     }
     report.set("features", Value::Array(rows));
     Ok(report)
+}
+
+/// Repeats the request until the timeout while the leader has not heard from every voter. Voters report themselves to a
+/// new leader only after some seconds, and an upgrade of `kraft.version` needs these reports.
+async fn update_when_voters_are_known(
+    admin: &Admin,
+    updates: &BTreeMap<String, FeatureUpdate>,
+    execution: Execution,
+) -> Each<String, ()> {
+    let began = Instant::now();
+    loop {
+        let results = admin.update_features(updates.clone(), execution).await;
+        let error = results.get(KRAFT_VERSION).and_then(|result| result.as_ref().err());
+        let Some(error) = error.filter(|error| error.to_string().contains(VOTER_UNKNOWN)) else { return results };
+        if began.elapsed() >= admin.timeout() {
+            return results;
+        }
+        if began.elapsed() >= terminal::waiting::SILENCE {
+            terminal::waiting::report(&error.to_string());
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
 }
 
 #[cfg(test)]

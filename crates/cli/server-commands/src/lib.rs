@@ -1,6 +1,6 @@
-//! The commands that start a server process or work on its files: `serve`, `format`, `restore`, `log`, `dev`, and the
-//! commands of Connect, the Schema Registry, the REST proxy and the Iceberg tables. They assemble a process from files,
-//! environment variables and flags.
+//! The commands that start a server process or work on its files: `serve`, `format`, `restore`, `quorum repair`, `log`,
+//! `dev`, and the commands of Connect, the Schema Registry, the REST proxy and the Iceberg tables. They assemble a
+//! process from files, environment variables and flags.
 
 pub mod dev;
 pub mod format;
@@ -9,6 +9,7 @@ pub mod log;
 pub mod proxy;
 #[cfg(feature = "registry")]
 pub mod registry;
+pub mod repair;
 pub mod restore;
 pub mod serve;
 // Each of these services uses a part that the others do not need.

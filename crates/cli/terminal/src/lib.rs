@@ -18,6 +18,7 @@ pub mod pairs;
 pub mod parse;
 pub mod password;
 pub mod profiles;
+pub mod question;
 pub mod quick_build;
 pub mod roles;
 mod screen;

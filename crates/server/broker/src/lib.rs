@@ -15,6 +15,7 @@ mod lag;
 mod lifecycle;
 mod metric_names;
 mod publish;
+pub mod repair;
 mod survey;
 
 pub use lifecycle::{DirectoryPreview, Preview, Server, ServerOptions, StartError, preview, preview_beside};

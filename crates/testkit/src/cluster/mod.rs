@@ -237,6 +237,11 @@ impl TestCluster {
         }
     }
 
+    /// The configuration of a node's next start.
+    pub fn settings(&self, id: NodeId) -> config::Settings {
+        self.node(id).settings()
+    }
+
     /// A node's disk.
     pub fn disk(&self, id: NodeId) -> &Disk {
         &self.node(id).disk

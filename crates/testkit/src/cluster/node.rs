@@ -114,7 +114,7 @@ impl Node {
         self.properties.insert(key.to_owned(), value.to_owned());
     }
 
-    fn settings(&self) -> Settings {
+    pub(super) fn settings(&self) -> Settings {
         let pairs: Vec<(String, String)> = self.properties.clone().into_iter().collect();
         Settings::from_properties(&pairs).expect("the test's settings are valid").0
     }

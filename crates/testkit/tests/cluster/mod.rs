@@ -25,6 +25,7 @@ mod racks;
 mod reasons;
 mod removed_replicas;
 mod removed_versions;
+mod repair;
 mod replayed_history;
 mod replication;
 mod schemas;

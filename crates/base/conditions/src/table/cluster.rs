@@ -28,6 +28,11 @@ kinds! {
         .source(Cluster(None))
         .remedy("start the controller, and check with `vltava quorum describe`");
 
+    /// The quorum has two voters, or has one although further controllers run. It then tolerates no failure.
+    FEW_VOTERS = Kind::warning("few-voters")
+        .source(Cluster(None))
+        .remedy("run three controllers, and make each a voter with `vltava quorum add {file}` on its machine");
+
     /// A broker is fenced: it is stopped, keeps restarting, or is cut off from the controllers. `cluster health` only
     /// warns if it holds no replica.
     BROKER_DOWN = Kind::error("broker-down")

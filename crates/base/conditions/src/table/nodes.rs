@@ -70,6 +70,17 @@ kinds! {
         .private_cause()
         .after_seconds(15);
 
+    /// Two nodes have metadata logs with [different histories](node-failures.md#a-node-has-the-wrong-metadata-log), and
+    /// ignore each other. If the active controller has the wrong one, topics and users are missing.
+    UNRELATED_LOG = Kind::error("unrelated-log")
+        .never_clears_by_itself()
+        .affects_clients_if("the active controller has the wrong log")
+        .problem("the metadata logs of {reporter} and node {node} have different histories")
+        .remedy(
+            "delete nothing; compare the logs with `vltava log dump --records {path}` on both nodes, and replace the \
+             wrong one as docs/reference/node-failures.md describes",
+        );
+
     /// The [balancer](../explanation/balancer.md#when-it-cannot-act) has been unable to act for five minutes, for a
     /// reason that is unlikely to end by itself.
     BALANCER_BLOCKED = Kind::warning("balancer-blocked")

@@ -10,6 +10,7 @@ mod nodes;
 mod passwords;
 mod proxy;
 mod queues;
+mod quorum;
 mod services;
 mod state;
 mod store;

@@ -18,11 +18,8 @@ use vltava_client::{Admin, AdminError};
 
 use super::findings::{Finding, Outcome, Severity, has_error, named, some_of};
 use super::moving::{self, MoveFlags, Run, Status};
-use super::progress::counted;
 use super::snapshot::{Liveness, Parts, STYLE, Snapshot, read_snapshot};
 
-/// The smallest quorum that tolerates a failure.
-const FAULT_TOLERANT_VOTERS: usize = 3;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 
@@ -280,11 +277,9 @@ fn needed_voter(voters: &Voters, id: NodeId, is_dynamic: bool) -> Option<Finding
     } else if caught_up < majority(others) {
         let cause = format!("only {caught_up} of the {others} other voters are caught up, which is no majority");
         Some(needed.cause(cause).remedy("start the other controllers and wait until they are caught up"))
-    } else if others < FAULT_TOLERANT_VOTERS {
-        let finding = Finding::warning("few-voters", format!("without node {id} the quorum tolerates no failure"));
-        Some(finding.cause(format!("it has only {} then", counted(others, "voter"))).remedy(add).nodes([id]))
     } else {
-        None
+        let problem = format!("without node {id} the quorum tolerates no failure");
+        health::voters::few_voters(others, problem).map(|finding| finding.nodes([id]))
     }
 }
 

@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::{Report, size};
 use terminal::parse;
+use terminal::question;
 use vltava_client::{Admin, ConfigChange, ConfigResource, ConfigResourceKind, Execution};
 
 use super::{Owner, kind_name, title};
 use crate::ownership;
-use crate::topics::question;
 
 /// Alter the configuration. Other keys keep their values.
 #[derive(Debug, Args)]

@@ -9,11 +9,11 @@ use manifests::{Cluster, Document, Input, Observer, OnFailure, Plan, Removal, Re
 use terminal::connect::{Connect, block_on};
 use terminal::exit::Failure;
 use terminal::output::{counted, size};
+use terminal::question;
 use terminal::visible;
 
 use super::show::{self, Outcome};
 use super::{ConnectFlags, Labels, files, owner};
-use crate::topics::question;
 
 /// The exit code of a dry run that has found differences.
 const DIFFERS: u8 = 3;

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use terminal::connect::{Connect, block_on};
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, counted};
+use terminal::question;
 use terminal::visible;
 
 use super::owner;
-use crate::topics::question;
 
 /// List and transfer the owners that `apply` and the operator record.
 #[derive(Debug, Args)]

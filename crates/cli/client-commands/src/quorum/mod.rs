@@ -1,103 +1,90 @@
-//! `vltava quorum` and its subcommand `describe`.
+//! `vltava quorum describe`, and the other subcommands of `vltava quorum` that act as clients.
 
+mod replicas;
 pub mod voters;
 
-use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::Args;
 use health::Style;
 use health::metadata_lag;
 pub use health::metadata_lag::leader_end;
 use health::nodes::Nodes;
 use serde_json::{Value, json};
-use terminal::connect::Connect;
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, dash, explain, size, time};
+use types::NodeId;
 use vltava_client::{Admin, AdminError, QuorumDescription, QuorumReplica};
+
+use self::replicas::Replicas;
 
 /// How long the search for stopped voters may delay an error.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How the health checks word errors and sizes. They report no progress here.
 const STYLE: Style = Style { error: explain, size: size::format, progress: |_, _, _| () };
 
-/// Inspect the KRaft controller quorum and change its voters.
-#[derive(Debug, Args)]
-pub struct Quorum {
-    #[command(flatten)]
-    connect: Connect,
-    #[command(subcommand)]
-    verb: Verb,
-}
-
-#[derive(Debug, Subcommand)]
-enum Verb {
-    Describe(Describe),
-    Add(voters::Add),
-    Remove(voters::Remove),
-}
-
-/// Show the leader, voters and observers, and their replication progress.
+/// Show the leader, voters and observers, and their replication progress. Without a leader, show what each node has.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava quorum describe
   vltava quorum describe --bootstrap-controller localhost:9093 --json")]
-struct Describe {}
+pub struct Describe {}
 
-impl Quorum {
-    /// Runs the command.
-    pub fn run(self) -> Result<ExitCode, Failure> {
-        match &self.verb {
-            Verb::Describe(describe) => describe.run(&self.connect),
-            Verb::Add(add) => self.connect.run(async |admin| add.run(&admin).await),
-            Verb::Remove(remove) => self.connect.run(async |admin| remove.run(&admin).await),
-        }
+impl Describe {
+    /// Describes the quorum as its leader sees it, or else as each node does.
+    pub async fn run(&self, admin: &Admin) -> Result<Report, Failure> {
+        let quorum = match admin.describe_quorum().await {
+            Ok(quorum) => quorum,
+            Err(error @ AdminError::TimedOut { .. }) => return without_leader(admin, error).await,
+            Err(error) => return Err(error.into()),
+        };
+        let mut report = Report::new();
+        add_to_report(&mut report, &quorum);
+        // `set` adds a member to the JSON form only.
+        report.set("leader", quorum.leader);
+        report.set("leader_epoch", quorum.leader_epoch);
+        report.set("high_watermark", quorum.high_watermark);
+        report.set("voters", quorum.voters.iter().map(|voter| document(&quorum, voter)).collect::<Vec<_>>());
+        report
+            .set("observers", quorum.observers.iter().map(|observer| document(&quorum, observer)).collect::<Vec<_>>());
+        // `nodes` has the endpoints of the voters.
+        let nodes = quorum.nodes.iter().map(|node| {
+            let listeners = node.listeners.iter();
+            let listeners: Vec<Value> =
+                listeners.map(|(name, host, port)| json!({ "name": name, "host": host, "port": port })).collect();
+            json!({ "id": node.id, "listeners": listeners })
+        });
+        report.set("nodes", nodes.collect::<Vec<_>>());
+        Ok(report)
     }
 }
 
-impl Describe {
-    fn run(&self, connect: &Connect) -> Result<ExitCode, Failure> {
-        // `run` connects to the cluster, and prints the returned report as text or, with `--json`, as JSON.
-        connect.run(async |admin: Admin| {
-            let quorum = match admin.describe_quorum().await {
-                Ok(quorum) => quorum,
-                Err(error) => return Err(explained(&admin, error).await),
-            };
-            let mut report = Report::new();
-            add_to_report(&mut report, &quorum);
-            // `set` adds a member to the JSON form only.
-            report.set("leader", quorum.leader);
-            report.set("leader_epoch", quorum.leader_epoch);
-            report.set("high_watermark", quorum.high_watermark);
-            report.set("voters", quorum.voters.iter().map(|voter| document(&quorum, voter)).collect::<Vec<_>>());
-            report.set(
-                "observers",
-                quorum.observers.iter().map(|observer| document(&quorum, observer)).collect::<Vec<_>>(),
-            );
-            // `nodes` has the endpoints of the voters.
-            let nodes = quorum.nodes.iter().map(|node| {
-                let listeners = node.listeners.iter();
-                let listeners: Vec<Value> =
-                    listeners.map(|(name, host, port)| json!({ "name": name, "host": host, "port": port })).collect();
-                json!({ "id": node.id, "listeners": listeners })
-            });
-            report.set("nodes", nodes.collect::<Vec<_>>());
-            Ok(report)
-        })
+/// The report of a command that has reached no leader. It has a failure, so the exit code is 1.
+async fn without_leader(admin: &Admin, error: AdminError) -> Result<Report, Failure> {
+    let admin = admin.within(DIAGNOSIS_TIMEOUT.min(admin.timeout()));
+    let (replicas, failure) = tokio::join!(Replicas::read(&admin), explained(&admin, error));
+    if replicas.is_empty() {
+        return Err(failure);
     }
+    let mut report = Report::new();
+    replicas.add_to(&mut report);
+    report.set("leader", Value::Null);
+    // A command that fails as a whole has this member.
+    report.set("error", failure.to_string());
+    report.refuse("the controller quorum", "has no reachable leader", failure);
+    Ok(report)
 }
 
 /// Replaces a timeout by its cause, such as stopped voters, if the brokers' metadata shows one. The error itself names
 /// the node that has received the request, which may be the only one that runs.
 async fn explained(admin: &Admin, error: AdminError) -> Failure {
     // `is_for_controllers` is true with `--bootstrap-controller`.
-    if admin.is_for_controllers() || !matches!(error, AdminError::TimedOut { .. }) {
+    if admin.is_for_controllers() {
         return error.into();
     }
-    let admin = admin.within(DIAGNOSIS_TIMEOUT.min(admin.timeout()));
     // This connects to each unfenced broker. If that fails too, the original error is reported.
-    let Ok(nodes) = Nodes::read(&admin, STYLE).await else { return error.into() };
-    match nodes.explain(&admin, &error, STYLE).await {
+    let Ok(nodes) = Nodes::read(admin, STYLE).await else { return error.into() };
+    match nodes.explain(admin, &error, STYLE).await {
         Some(finding) => Failure::new(format!("{}: {}; {}", finding.problem, finding.cause, finding.remedy)),
         None => error.into(),
     }
@@ -109,7 +96,8 @@ fn add_to_report(report: &mut Report, quorum: &QuorumDescription) {
         "leader {} in epoch {}, committed to offset {}",
         quorum.leader, quorum.leader_epoch, quorum.high_watermark
     ));
-    let mut table = Table::new(&["NODE", "ROLE", "LOG END", "LAG", "LAST FETCH", "LAST CAUGHT UP", "DIRECTORY"]);
+    let mut table =
+        Table::new(&["NODE", "ROLE", "LOG END", "LAG", "LAST FETCH", "LAST CAUGHT UP", "DIRECTORY", "ADDRESS"]);
     let voters = quorum.voters.iter().map(|voter| (if voter.id == quorum.leader { "leader" } else { "voter" }, voter));
     for (role, member) in voters.chain(quorum.observers.iter().map(|observer| ("observer", observer))) {
         table.row([
@@ -120,10 +108,22 @@ fn add_to_report(report: &mut Report, quorum: &QuorumDescription) {
             dash(member.last_fetch_ms.map(time::format)),
             dash(member.last_caught_up_ms.map(time::format)),
             member.directory_id.to_string(),
+            // Only a voter has an address in the log. An observer with its node id may be another machine.
+            dash(address(quorum, member.id).filter(|_| role != "observer")),
         ]);
     }
     // The second argument is printed instead of a table without rows.
     report.table(&table, "nobody");
+}
+
+/// The addresses of a voter's listeners. `None` if the server does not report them.
+fn address(quorum: &QuorumDescription, id: NodeId) -> Option<String> {
+    let listeners = &quorum.nodes.iter().find(|node| node.id == id)?.listeners;
+    let addresses = listeners.iter().map(|(_, host, port)| match host.contains(':') {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
+    });
+    Some(addresses.collect::<Vec<_>>().join(","))
 }
 
 /// A voter or an observer in the JSON output.

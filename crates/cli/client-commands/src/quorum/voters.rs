@@ -24,7 +24,7 @@ const UNREACHABLE: [&str; 2] = ["ApiVersions", "API_VERSIONS"];
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava quorum add controller.properties -b one.example:9092")]
-pub(super) struct Add {
+pub struct Add {
     /// The new controller's configuration file.
     file: PathBuf,
 }
@@ -33,7 +33,7 @@ pub(super) struct Add {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava quorum remove 3")]
-pub(super) struct Remove {
+pub struct Remove {
     /// The voter's node id.
     id: NodeId,
     /// The voter's directory id, which is needed only if several voters have the node id.
@@ -43,7 +43,7 @@ pub(super) struct Remove {
 
 impl Add {
     /// Adds the controller as a voter. A rejection is turned into its likely cause and remedy.
-    pub(super) async fn run(&self, admin: &Admin) -> Result<Report, Failure> {
+    pub async fn run(&self, admin: &Admin) -> Result<Report, Failure> {
         let (id, directory, endpoints) = controller(&self.file)?;
         // This tells a DUPLICATE_VOTER that this command has caused from one for a node that was a voter all along.
         let was_voter = is_voter(admin, id, directory).await;
@@ -142,7 +142,8 @@ async fn explain_rejection(admin: &Admin, error: AdminError) -> Failure {
 }
 
 impl Remove {
-    pub(super) async fn run(&self, admin: &Admin) -> Result<Report, Failure> {
+    /// Removes the voter.
+    pub async fn run(&self, admin: &Admin) -> Result<Report, Failure> {
         let directory = match self.directory_id {
             Some(directory) => directory,
             None => directory_of(admin, self.id).await?,

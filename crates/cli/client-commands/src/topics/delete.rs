@@ -5,11 +5,11 @@ use clap::Args;
 use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::Report;
+use terminal::question;
 use types::ErrorCode;
 use vltava_client::Admin;
 
 use super::patterns::{is_pattern, matching, no_match};
-use super::question;
 
 /// The default names of the topics in which Connect keeps its state.
 const CONNECT_TOPICS: [&str; 3] = ["connect-configs", "connect-offsets", "connect-status"];

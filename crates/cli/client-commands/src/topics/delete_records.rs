@@ -6,12 +6,12 @@ use clap::Args;
 use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, counted};
+use terminal::question;
 use terminal::{input, parse};
 use types::TopicPartition;
 use vltava_client::Admin;
 
 use super::delete::{read_users, show_users};
-use super::question;
 
 /// Delete the records of partitions before an offset.
 #[derive(Debug, Args)]

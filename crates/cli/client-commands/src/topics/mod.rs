@@ -11,7 +11,6 @@ mod layout;
 pub(crate) mod list;
 pub(crate) mod offsets;
 pub(crate) mod patterns;
-pub(crate) mod question;
 pub(crate) mod table_service;
 
 use std::process::ExitCode;

@@ -24,6 +24,7 @@ mod lag;
 mod log_dirs;
 mod proposal;
 mod quorum;
+mod quorum_replicas;
 mod raft_voters;
 mod reassignments;
 mod records;
@@ -60,6 +61,8 @@ pub use lag::{OffsetTarget, PartitionLag, PlannedOffset};
 pub use log_dirs::{LogDir, LogDirReplica, TopicPartitionReplica};
 pub use proposal::propose_reassignment;
 pub use quorum::{QuorumDescription, QuorumNode, QuorumReplica};
+#[doc(hidden)]
+pub use quorum_replicas::{NoReplicaReport, ReplicaAddress, describe_replicas};
 pub use raft_voters::VoterEndpoint;
 pub use reassignments::{ElectionType, Reassignment};
 pub use records::{ListedOffset, OffsetSpec};

@@ -1,8 +1,8 @@
 //! Describes the KRaft metadata quorum (KIP-595, KIP-836).
 
 use types::{CLUSTER_METADATA, NodeId, Offset, TimestampMs, Uuid};
-use wire::DescribeQuorumRequest;
 use wire::describe_quorum_request::{Partition, Topic};
+use wire::{DescribeQuorumRequest, QuorumLeaderReport};
 
 use super::rounds::{Call, Route, key_result};
 use super::{Admin, AdminError, only};
@@ -55,20 +55,30 @@ impl Admin {
     ///
     /// Java's equivalent is `Admin.describeMetadataQuorum`.
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, AdminError> {
-        self.describe_quorum_boxed().await
+        let wants_report = false;
+        self.describe_quorum_boxed(wants_report).await.map(|(quorum, _)| quorum)
     }
 
-    /// The body of the public method, boxed so that it is compiled once, in this crate.
-    fn describe_quorum_boxed(&self) -> Boxed<'_, Result<QuorumDescription, AdminError>> {
+    /// Also returns the additions of a leader that runs Vltava. They are empty for any other.
+    #[doc(hidden)]
+    pub async fn describe_quorum_with_report(&self) -> Result<(QuorumDescription, QuorumLeaderReport), AdminError> {
+        let wants_report = true;
+        self.describe_quorum_boxed(wants_report).await
+    }
+
+    /// The body of the public methods, boxed so that it is compiled once, in this crate.
+    fn describe_quorum_boxed(
+        &self,
+        wants_report: bool,
+    ) -> Boxed<'_, Result<(QuorumDescription, QuorumLeaderReport), AdminError>> {
         Box::pin(async move {
             const CALL: &str = "describe_quorum";
             // `build` gets the keys of one request and the request's version. This call has no keys of its own, so it
             // uses the single key `()`, whose result `only` extracts.
             let build = |_: &[()], _| {
-                // The metadata log has only partition 0, which is the default.
-                let partitions = vec![Partition::default()];
-                let topics = vec![Topic { topic_name: CLUSTER_METADATA.into(), partitions, ..Topic::default() }];
-                Ok(DescribeQuorumRequest { topics, ..DescribeQuorumRequest::default() })
+                let mut request = metadata_log_request();
+                request.set_wants_leader_report(wants_report);
+                Ok(request)
             };
 
             // `rounds` sends the request that `build` makes to any broker, which forwards it to the quorum's leader. It
@@ -79,6 +89,7 @@ impl Admin {
                 if let Some(rejection) = error_of(response.error_code, response.error_message.as_ref()) {
                     return vec![((), Err(rejection))];
                 }
+                let report = response.leader_report().unwrap_or_default();
                 let nodes: Vec<QuorumNode> = response.nodes.into_iter().map(node).collect();
                 let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
                 let described = partition.map(|partition| {
@@ -110,7 +121,7 @@ impl Admin {
                             .collect(),
                         nodes,
                     };
-                    ((), key_result(partition.error_code, partition.error_message.as_ref(), description))
+                    ((), key_result(partition.error_code, partition.error_message.as_ref(), (description, report)))
                 });
                 // A response without the partition gives no result, which fails the call as unanswered.
                 described.into_iter().collect()
@@ -118,6 +129,13 @@ impl Admin {
             only(CALL, outcome.await)
         })
     }
+}
+
+pub(super) fn metadata_log_request() -> DescribeQuorumRequest {
+    // The metadata log has only partition 0, which is the default.
+    let partitions = vec![Partition::default()];
+    let topics = vec![Topic { topic_name: CLUSTER_METADATA.into(), partitions, ..Topic::default() }];
+    DescribeQuorumRequest { topics, ..DescribeQuorumRequest::default() }
 }
 
 /// `known` has the log end offset, the last fetch time and the last caught-up time. Each is -1 if the leader does not

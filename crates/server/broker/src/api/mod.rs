@@ -6,7 +6,7 @@
 //! The requests of one connection take effect in the order in which they were sent. The row says how:
 //! - `local`: no later request of the connection starts before this one is complete.
 //! - `forwarded`: the same, and a broker sends the request to the active controller.
-//! - `forwarded_if`: like `forwarded`, but only if a check passes. Otherwise the local handler rejects the request.
+//! - `forwarded_if`: like `forwarded`, but only if a check passes. Otherwise the local handler gets the request.
 //! - `local_or_removed`: like `local`, with a second handler for the version that Kafka 4 has removed.
 //! - `pipelined`: later requests start while this one waits. So the handler takes effect before its first wait, or
 //!   holds `Session::postpone` until it has.
@@ -113,7 +113,7 @@ rows! {
     Vote => local(quorum::elections::vote),
     BeginQuorumEpoch => local(quorum::elections::begin_epoch),
     EndQuorumEpoch => local(quorum::elections::end_epoch),
-    DescribeQuorum => forwarded(quorum::describe_quorum::handle),
+    DescribeQuorum => forwarded_if(quorum::describe_quorum::is_for_leader, quorum::describe_quorum::handle),
     AlterPartition => local(controller::alter_partition::handle),
     UpdateFeatures => forwarded(cluster::update_features::handle) + recorded,
     Envelope => local(controller::envelope::handle),

@@ -23,7 +23,7 @@ use std::time::Duration;
 use conditions::table::logs::LEADER_UNREACHABLE;
 use conditions::table::nodes::{
     BALANCER_BLOCKED, CERTIFICATE_EXPIRING, CONTROLLER_UNREACHABLE, GROUP_DENIALS_IGNORED, INCOMPATIBLE_CLIENT,
-    TOKEN_KEYS_FAILING,
+    TOKEN_KEYS_FAILING, UNRELATED_LOG,
 };
 use conditions::{Condition, Raiser};
 use controller::fitness::UnreachableController;
@@ -89,7 +89,7 @@ impl Survey {
         let found = limits::conditions(node).into_iter().chain(certificates(node)).chain(token_keys(node));
         let found =
             found.chain(broken_links(node)).chain(ignored_group_denials(node)).chain(self.disks.conditions(node));
-        let found = found.chain(unreachable_controllers(node));
+        let found = found.chain(unreachable_controllers(node)).chain(unrelated_logs(node));
         // The balancer moves replicas between brokers automatically. An obstacle is what has kept it from acting for
         // five minutes.
         let found = found.chain(node.balancer.obstacle().map(|cause| BALANCER_BLOCKED.because(cause)));
@@ -158,6 +158,13 @@ fn unreachable_controllers(node: &Node) -> Vec<Condition> {
         CONTROLLER_UNREACHABLE.because(controller.error).node(controller.id).with("address", controller.address)
     };
     node.fitness.unreachable_controllers().into_iter().map(condition).collect()
+}
+
+/// One condition for each node whose metadata log has another history than this node's.
+fn unrelated_logs(node: &Node) -> Vec<Condition> {
+    let path = format!("{}/{}-0", node.settings.metadata_log_dir(), types::CLUSTER_METADATA);
+    let condition = |(peer, evidence): (_, String)| UNRELATED_LOG.because(evidence).node(peer).with("path", &path);
+    node.kraft.unrelated_logs().into_iter().map(condition).collect()
 }
 
 /// Whether the node has an identity (`vltava.identity.dir`): a certificate for each of its services. Only the cluster's

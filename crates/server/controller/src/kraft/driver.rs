@@ -265,6 +265,11 @@ impl Driver {
                 self.requests.insert(self.next_ticket, reply);
                 (Input::UpgradeKRaftVersion { ticket: self.next_ticket, level, validate_only }, None)
             }
+            QuorumMessage::Report(peers, reply) => {
+                // The caller may have gone.
+                let _ = reply.send(self.machine.report(&peers));
+                return Ok(());
+            }
             QuorumMessage::Response(input, sender) => (input, sender),
             QuorumMessage::Input(input) => (input, None),
         };
@@ -463,9 +468,11 @@ impl Driver {
             Alarm::ForeignLeader { .. } => FOREIGN.log(now, |left_out| {
                 tracing::error!(target: "quorum", left_out, "{alarm}; this node does not follow it. {}", foreign::REMEDY);
             }),
-            Alarm::UnrelatedLog { .. } | Alarm::TruncationBelowHighWatermark { .. } => FOREIGN.log(now, |left_out| {
-                tracing::error!(target: "quorum", left_out, "{alarm}; this node keeps its own log. {}", foreign::UNRELATED_REMEDY);
-            }),
+            Alarm::UnrelatedLog { node_id, .. } => foreign::report_unrelated(&self.parts.kraft, *node_id, alarm),
+            Alarm::TruncationBelowHighWatermark { .. } => {
+                let leader_id = self.machine.leader_id().unwrap_or(types::NO_NODE);
+                foreign::report_unrelated(&self.parts.kraft, leader_id, alarm);
+            }
             Alarm::QuorumLost(_) => tracing::warn!(target: "quorum", "{alarm}"),
             _ => UNEXPECTED.log(now, |left_out| {
                 tracing::warn!(target: "quorum", event = %alarm, left_out, "unexpected event in the metadata quorum");

@@ -8,7 +8,9 @@ use std::path::Path;
 
 use quorum::Alarm;
 use runtime::Disk;
+use types::NodeId;
 
+use super::Kraft;
 use super::log::MetadataLog;
 
 /// The marker file in the directory of the metadata log. It contains the cause.
@@ -19,7 +21,7 @@ pub(super) const REMEDY: &str = "The two metadata logs cannot be merged. If this
     mistake, empty its log directories and format them with --no-initial-controllers";
 
 /// What to do about two nodes with different committed records.
-pub(super) const UNRELATED_REMEDY: &str = "One of the nodes was formatted with --standalone by mistake, or a majority \
+const UNRELATED_REMEDY: &str = "One of the nodes was formatted with --standalone by mistake, or a majority \
     of the voters lost metadata. Stop the nodes that have the wrong log, move their __cluster_metadata-0 out of the log \
     directory, and start them while the others run";
 
@@ -37,6 +39,14 @@ impl MetadataLog {
             // Without the marker nothing prevents a restart, so the message must.
             Err(error) => format!("{cause}. {REMEDY}. Do not restart it before that: {error}"),
         }
+    }
+}
+
+/// Notes a peer with an unrelated log, for the condition `unrelated-log`. A node raises no condition before it has
+/// joined its quorum, so the beginning of each mismatch is logged too.
+pub(super) fn report_unrelated(kraft: &Kraft, peer: NodeId, alarm: &Alarm) {
+    if kraft.note_mismatch(peer, alarm.to_string()) {
+        tracing::error!(target: "quorum", "{alarm}; this node keeps its own log. {UNRELATED_REMEDY}");
     }
 }
 

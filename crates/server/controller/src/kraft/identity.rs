@@ -16,8 +16,8 @@ use types::Offset;
 
 use super::log::{AppendFailure, MetadataLog, Replayed};
 
-const IDENTITY_FILE: &str = "vltava-log-identity";
-const COMMITTED_FILE: &str = "vltava-committed";
+pub(super) const IDENTITY_FILE: &str = "vltava-log-identity";
+pub(super) const COMMITTED_FILE: &str = "vltava-committed";
 /// More than either file has.
 const MAX_FILE_BYTES: usize = 256;
 
@@ -28,9 +28,7 @@ impl MetadataLog {
     pub(super) fn read_identity(&self, replayed: &mut Replayed) -> Result<(), String> {
         let facts = &mut replayed.facts;
         facts.identity = read_identity_file(&self.disk, &self.path)?;
-        let stored = self.disk.read_at_most(&self.path.join(COMMITTED_FILE), MAX_FILE_BYTES);
-        // A missing or torn file adds no position.
-        facts.committed.extend(stored.ok().and_then(|bytes| decode_committed(&bytes)));
+        facts.committed.extend(read_committed_file(&self.disk, &self.path));
         // A controller, also Apache Kafka's, writes metadata records only when the start of its epoch is committed. So
         // the last one, at the offset `last`, proves that the LeaderChange record of its epoch is committed. `last` is
         // `None` if no metadata record follows the snapshot, and then no epoch is found.
@@ -43,13 +41,7 @@ impl MetadataLog {
     }
 
     pub(super) fn store_identity(&self, identity: LogIdentity) -> Result<(), AppendFailure> {
-        let completeness = match identity.completeness {
-            Completeness::New => "new",
-            Completeness::Complete => "complete",
-            // `CatchingUp` is the only other variant, but the enum is non-exhaustive.
-            _ => "catching-up",
-        };
-        self.write_file(IDENTITY_FILE, format!("0 {:x} {completeness}\n", identity.origin.unwrap_or(0)).as_bytes())
+        self.write_file(IDENTITY_FILE, encode_identity(identity).as_bytes())
     }
 
     /// Overwrites `vltava-committed`, and ignores errors.
@@ -71,16 +63,35 @@ impl MetadataLog {
     /// related.
     pub(super) fn epoch_checksum(&self, offset: Offset) -> Option<u64> {
         // A read returns at least one whole batch, whatever the byte limit is.
-        let bytes = self.read(offset, 1).ok()?;
-        let batch = batch::Batches::new(&bytes).next()?.ok()?;
-        if !batch.is_control() || batch.base_offset() != offset || batch.check_crc().is_err() {
-            return None;
-        }
-        let first = Records::new(&bytes.slice_ref(batch.bytes())).ok()?.next()?.ok()?;
-        let record = ControlRecord::read(&first.key?, first.value?).ok()??;
-        let checksum = (batch.max_timestamp() as u64) << 32 | u64::from(batch.header().crc());
-        matches!(record, ControlRecord::LeaderChange(_)).then_some(checksum)
+        batch_checksum(&self.read(offset, 1).ok()?, offset)
     }
+}
+
+/// [`MetadataLog::epoch_checksum`] of the first batch in `bytes`.
+pub(super) fn batch_checksum(bytes: &bytes::Bytes, offset: Offset) -> Option<u64> {
+    let batch = batch::Batches::new(bytes).next()?.ok()?;
+    if !batch.is_control() || batch.base_offset() != offset || batch.check_crc().is_err() {
+        return None;
+    }
+    let first = Records::new(&bytes.slice_ref(batch.bytes())).ok()?.next()?.ok()?;
+    let record = ControlRecord::read(&first.key?, first.value?).ok()??;
+    let checksum = (batch.max_timestamp() as u64) << 32 | u64::from(batch.header().crc());
+    matches!(record, ControlRecord::LeaderChange(_)).then_some(checksum)
+}
+
+/// The stored committed position; `None` if the file is missing or torn.
+pub(super) fn read_committed_file(disk: &Disk, directory: &Path) -> Option<EpochEnd> {
+    decode_committed(&disk.read_at_most(&directory.join(COMMITTED_FILE), MAX_FILE_BYTES).ok()?)
+}
+
+pub(super) fn encode_identity(identity: LogIdentity) -> String {
+    let completeness = match identity.completeness {
+        Completeness::New => "new",
+        Completeness::Complete => "complete",
+        // `CatchingUp` is the only other variant, but the enum is non-exhaustive.
+        _ => "catching-up",
+    };
+    format!("0 {:x} {completeness}\n", identity.origin.unwrap_or(0))
 }
 
 /// The stored identity; `None` if the file does not exist.
@@ -109,7 +120,7 @@ fn parse_identity(text: &str) -> Option<LogIdentity> {
     })
 }
 
-fn encode_committed(EpochEnd { epoch, end_offset }: EpochEnd) -> Vec<u8> {
+pub(super) fn encode_committed(EpochEnd { epoch, end_offset }: EpochEnd) -> Vec<u8> {
     [&epoch.to_be_bytes()[..], &end_offset.to_be_bytes(), &(!epoch).to_be_bytes(), &(!end_offset).to_be_bytes()]
         .concat()
 }

@@ -21,11 +21,16 @@ mod inspect;
 mod liveness;
 mod log;
 mod network;
+mod new_epoch;
+#[cfg(test)]
+mod new_epoch_tests;
+mod peer_logs;
 mod recent_events;
 mod roles;
 mod slow_fsyncs;
 mod snapshots;
 mod status;
+mod stored;
 mod tagged;
 mod topic_ids;
 mod worker;
@@ -35,6 +40,8 @@ pub use inspect::{inspect, inspect_configs};
 pub use liveness::{Liveness, Presence};
 pub use log::damaged;
 pub use network::Contact;
+pub use new_epoch::NewEpoch;
+pub use stored::StoredLog;
 pub use tagged::Tagged;
 pub use topic_ids::LastRegistration;
 
@@ -82,6 +89,8 @@ enum QuorumMessage {
         validate_only: bool,
         reply: oneshot::Sender<Result<Response, ErrorCode>>,
     },
+    /// A request for this replica's report, with the logs of its peers.
+    Report(Vec<quorum::LogOutline>, oneshot::Sender<wire::QuorumReplicaReport>),
     Input(Input),
 }
 
@@ -124,6 +133,7 @@ struct Shared {
     contacts: Mutex<BTreeMap<NodeId, Contact>>,
     /// The summary of this node's metadata log, by which other nodes recognize an unrelated log.
     summary: Mutex<LogSummary>,
+    peer_logs: peer_logs::PeerLogs,
     slow_fsyncs: SlowFsyncs,
     status: Status,
 }
@@ -139,6 +149,7 @@ impl Kraft {
             publisher: Arc::default(),
             contacts: Mutex::default(),
             summary: Mutex::default(),
+            peer_logs: peer_logs::PeerLogs::default(),
             slow_fsyncs: SlowFsyncs::default(),
             status: Status::default(),
         }))
@@ -260,6 +271,7 @@ impl Kraft {
         request: Request,
         sender: Option<LogSummary>,
     ) -> Result<Response, ErrorCode> {
+        self.note_request(&request, sender.as_ref());
         let (reply, response) = oneshot::channel();
         self.post(QuorumMessage::Request(listener.into(), request, sender, reply));
         response.await.unwrap_or(Err(ErrorCode::BrokerNotAvailable))

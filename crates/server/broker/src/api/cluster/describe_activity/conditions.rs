@@ -59,7 +59,7 @@ pub(super) fn add_listing(
 }
 
 /// Lists the conditions whose subject matches the filter, as the caller may see them. The empty subject matches all.
-fn listing(context: &Context, filter: &Subject) -> Listing {
+pub(crate) fn listing(context: &Context, filter: &Subject) -> Listing {
     let all = context.node.conditions.list();
     let may_see_cluster = context.would_allow(Operation::Describe, Resource::CLUSTER);
     // With a filter, a count would reveal a subject that the caller may not describe.

@@ -29,7 +29,7 @@ mod alerts;
 mod backlogs;
 mod client_list;
 mod client_metrics;
-mod conditions;
+pub(crate) mod conditions;
 mod copies;
 mod dependents;
 mod disconnect;

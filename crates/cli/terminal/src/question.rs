@@ -1,19 +1,19 @@
-//! Asks a person before records are deleted. A script is never asked.
+//! Asks a person before a change that cannot be undone. A script is never asked.
 
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 
-use terminal::exit::Failure;
+use crate::exit::Failure;
 
 const MAX_REPLY_BYTES: u64 = 4_096;
 
 /// True if all three standard streams are terminals, so that a user sees the question and can reply.
-pub(crate) fn can_ask() -> bool {
-    io::stdin().is_terminal() && terminal::is_displayed() && io::stderr().is_terminal()
+pub fn can_ask() -> bool {
+    io::stdin().is_terminal() && crate::is_displayed() && io::stderr().is_terminal()
 }
 
 /// The same for a command that may have read its input from a pipe. The reply then comes from the process's terminal.
-pub(crate) fn can_ask_after_input() -> bool {
-    terminal::is_displayed() && io::stderr().is_terminal() && (io::stdin().is_terminal() || open_terminal().is_ok())
+pub fn can_ask_after_input() -> bool {
+    crate::is_displayed() && io::stderr().is_terminal() && (io::stdin().is_terminal() || open_terminal().is_ok())
 }
 
 #[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a terminal is no file of a simulated disk")]
@@ -22,20 +22,20 @@ fn open_terminal() -> io::Result<std::fs::File> {
 }
 
 /// A heading and its indented lines.
-pub(crate) fn section(heading: String, lines: &[String]) -> Vec<String> {
+pub fn section(heading: String, lines: &[String]) -> Vec<String> {
     std::iter::once(heading).chain(lines.iter().map(|line| format!("  {line}"))).collect()
 }
 
 /// Prints lines to standard error. They can contain names of a client's choice, so control characters are escaped.
-pub(crate) fn show(lines: &[String]) {
+pub fn show(lines: &[String]) {
     for line in lines.iter() {
-        terminal::note(&terminal::visible(line));
+        crate::note(&crate::visible(line));
     }
 }
 
 /// Fails with `outcome` unless the reply is yes.
 /// `outcome` says what a refusal means, such as "nothing was deleted".
-pub(crate) fn confirm(question: &str, outcome: &str) -> Result<(), Failure> {
+pub fn confirm(question: &str, outcome: &str) -> Result<(), Failure> {
     io::stderr().write_all(format!("{question} [y/N] ").as_bytes())?;
     let mut reply = Vec::new();
     // Standard input may be a pipe that carried the command's data. The reply then comes from `/dev/tty`.

@@ -1,0 +1,284 @@
+//! The repair of a quorum that cannot elect a leader. The operator of these tests does only what its errors say.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use broker::repair::{Repair, RepairError, RepairOptions, RepairPlan};
+use runtime::Random;
+use testkit::{TestCluster, free_port, wait_until};
+use types::NodeId;
+use vltava_client::environment;
+
+use crate::cluster::support::*;
+
+const CONTROLLERS: [NodeId; 3] = [101, 102, 103];
+/// Long enough for every node to give up the old leader, and to try all controllers.
+const SETTLING_TIME: Duration = Duration::from_secs(10);
+
+fn log_of(cluster: &TestCluster, id: NodeId) -> PathBuf {
+    cluster.data(id).join("__cluster_metadata-0")
+}
+
+fn lose_disk(cluster: &mut TestCluster, id: NodeId) {
+    cluster.replace_disk(id, &cluster.cluster_id().to_owned());
+}
+
+/// Copies the metadata log of the stopped node `from` to the machine of `to`.
+fn copy_log(cluster: &TestCluster, from: NodeId, to: NodeId) -> (NodeId, PathBuf) {
+    let (source, target) = (log_of(cluster, from), Path::new("/copies").join(from.to_string()));
+    cluster.disk(to).create_dir_all(&target).unwrap();
+    for file in cluster.disk(from).list(&source).unwrap().iter().filter(|entry| !entry.is_dir) {
+        let content = cluster.disk(from).read(&source.join(&file.name)).unwrap();
+        cluster.disk(to).write_durably(&target.join(&file.name), &content).unwrap();
+    }
+    (from, target)
+}
+
+/// Gives all controllers of a dynamic quorum new ports, and corrects every node's file.
+fn change_addresses(cluster: &mut TestCluster, brokers: &[NodeId]) {
+    let addresses = CONTROLLERS.map(|_| format!("127.0.0.1:{}", free_port()));
+    for (id, address) in CONTROLLERS.into_iter().zip(&addresses) {
+        cluster.set(id, "listeners", &format!("CONTROLLER://{address}"));
+    }
+    for &id in CONTROLLERS.iter().chain(brokers) {
+        cluster.set(id, "controller.quorum.bootstrap.servers", &addresses.join(","));
+    }
+}
+
+fn without(ids: &[NodeId]) -> RepairOptions {
+    RepairOptions { without: ids.iter().map(NodeId::to_string).collect(), ..RepairOptions::default() }
+}
+
+async fn repair(cluster: &TestCluster, id: NodeId, options: RepairOptions) -> Result<RepairPlan, RepairError> {
+    tokio::time::sleep(SETTLING_TIME).await;
+    let repair = Repair::open(cluster.disk(id), cluster.settings(id), environment::clock(), options)?;
+    let plan = repair.plan(&repair.survey().await)?;
+    repair.apply(&plan)?;
+    Ok(plan)
+}
+
+async fn rejection(cluster: &TestCluster, id: NodeId, options: RepairOptions) -> String {
+    repair(cluster, id, options).await.expect_err("the repair is rejected").to_string()
+}
+
+async fn finish_starts(cluster: &mut TestCluster, ids: &[NodeId]) {
+    for &id in ids {
+        cluster.finish_start(id).await.unwrap_or_else(|error| panic!("node {id} did not start: {error}"));
+    }
+}
+
+/// Checks that these voters have caught up, that no topic is missing, and that the metadata can change.
+async fn assert_works(cluster: &TestCluster, voters: &[NodeId], topics: &[String]) {
+    let caught_up = async || {
+        let quorum = admin(cluster).describe_quorum().await.ok()?;
+        let has_log = quorum.voters.iter().all(|voter| voter.log_end_offset >= Some(quorum.high_watermark.max(1)));
+        has_log.then(|| sorted(quorum.voters.iter().map(|voter| voter.id)))
+    };
+    wait_until("the voters have caught up", caught_up, |ids| ids.as_deref() == Some(voters)).await;
+    for topic in topics {
+        wait_for(cluster, topic, &format!("{topic} has a leader"), |state| state.leader >= 0).await;
+    }
+    create(cluster, "afterwards", &cluster.brokers()[..1], &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn dynamic_quorum_continues_after_the_loss_of_two_disks() {
+    testkit::simulate();
+    let mut cluster = combined(3).dynamic().start().await;
+    create(&cluster, "orders", &[1, 2, 3], &[]).await;
+    write(&cluster, 1, "orders", &["a", "b"]).await;
+    assert!(rejection(&cluster, 1, without(&[])).await.contains("stop this node first"));
+    cluster.stop(1).await;
+    assert!(rejection(&cluster, 1, without(&[2, 3])).await.contains("has a leader"));
+    cluster.start(&[1]).await;
+    wait_for_isr(&cluster, "orders", &[1, 2, 3]).await;
+
+    for id in [2, 3, 1] {
+        cluster.kill(id).await;
+    }
+    assert!(rejection(&cluster, 1, without(&[2])).await.contains("`--without 2,3`"));
+    for id in [2, 3] {
+        lose_disk(&mut cluster, id);
+    }
+    cluster.begin_start(1);
+    cluster.begin_start(3);
+    assert!(rejection(&cluster, 2, without(&[])).await.starts_with("controller 1 has the best"));
+    cluster.kill(1).await;
+    cluster.begin_start(2);
+
+    let first = repair(&cluster, 1, without(&[])).await.unwrap();
+    let second = repair(&cluster, 1, without(&[])).await.unwrap();
+    assert!(second.epoch > first.epoch && second.voters == first.voters && second.removed.is_empty());
+    cluster.begin_start(1);
+    finish_starts(&mut cluster, &[1, 2, 3]).await;
+    assert_works(&cluster, &[1, 2, 3], &[]).await;
+    wait_for_stored(&cluster, 1, "orders", &["a", "b"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn static_quorum_becomes_dynamic_only_if_a_voter_is_left_out() {
+    testkit::simulate();
+    for (lost, voters) in [(&[][..], &CONTROLLERS[..]), (&[103], &[101, 102])] {
+        let mut cluster = separate(3, 1).start().await;
+        create(&cluster, "orders", &[1], &[]).await;
+        tokio::time::sleep(SETTLING_TIME).await;
+        for id in [1, 103, 102, 101] {
+            cluster.kill(id).await;
+        }
+        lose_disk(&mut cluster, 102);
+        lose_disk(&mut cluster, 103);
+        // The broker opens no listener without a quorum, so only the empty controllers know of its log.
+        let others = [&[1], &voters[1..]].concat();
+        others.iter().for_each(|&id| cluster.begin_start(id));
+
+        let plan = repair(&cluster, 101, without(lost)).await.unwrap();
+        assert_eq!((plan.becomes_dynamic, &plan.removed[..]), (!lost.is_empty(), lost));
+        cluster.start_without_propagation(&[101]).await;
+        finish_starts(&mut cluster, &others).await;
+        assert_works(&cluster, voters, &["orders".to_owned()]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stored_removal_is_undone_and_an_address_needs_the_right_node() {
+    testkit::simulate();
+    let mut cluster = separate(3, 1).dynamic().start().await;
+    create(&cluster, "orders", &[1], &[]).await;
+    let quorum = admin(&cluster).describe_quorum().await.unwrap();
+    let leader = quorum.leader;
+    let directory = quorum.voters.iter().find(|voter| voter.id == leader).unwrap().directory_id;
+    let others: Vec<NodeId> = CONTROLLERS.into_iter().filter(|&id| id != leader).collect();
+    for &id in &others {
+        cluster.kill(id).await;
+    }
+    let removal = admin(&cluster).within(Duration::from_millis(500)).remove_raft_voter(leader, directory).await;
+    assert!(removal.is_err(), "the removal cannot commit");
+    cluster.kill(leader).await;
+    cluster.disk(others[0]).remove_dir_all(&log_of(&cluster, others[0])).unwrap();
+
+    let advertise = |cluster: &mut TestCluster, id| {
+        cluster.set(leader, "advertised.listeners", &format!("CONTROLLER://{}", cluster.controller_address(id)));
+    };
+    others.iter().for_each(|&id| cluster.begin_start(id));
+    advertise(&mut cluster, others[1]);
+    let error = rejection(&cluster, leader, without(&[])).await;
+    assert!(error.contains(&format!("but node {} responds there", others[1])), "{error}");
+    advertise(&mut cluster, leader);
+    repair(&cluster, leader, without(&[])).await.unwrap();
+    cluster.start(&[leader]).await;
+    finish_starts(&mut cluster, &others).await;
+    assert_works(&cluster, &CONTROLLERS, &["orders".to_owned()]).await;
+}
+
+/// Causes an outage that the seed chooses, and repairs it, beginning on any controller.
+async fn repair_outage(seed: u64) {
+    let random = Random::seeded(seed);
+    let below = |limit: usize| (random.next_u64() % limit as u64) as usize;
+    let is_dynamic = below(3) > 0;
+    let mut builder = if is_dynamic { separate(3, 2).dynamic() } else { separate(3, 2) };
+    if below(2) == 0 {
+        builder = builder
+            .set("metadata.log.max.record.bytes.between.snapshots", "1024")
+            .set("metadata.max.retention.bytes", "1024")
+            .set("internal.metadata.log.segment.bytes", "1024");
+    }
+    let mut cluster = builder.start().await;
+
+    // One controller and one broker stop early. The last topics may then be on broker 1 alone.
+    let early = CONTROLLERS[below(3)];
+    let mut topics = Vec::new();
+    for stopped in [2, early, 0] {
+        for _ in 0..=below(4) {
+            topics.push(format!("topic-{}", topics.len()));
+            create(&cluster, &topics[topics.len() - 1], &[1], &[]).await;
+        }
+        match (stopped, below(2)) {
+            (0, _) => {}
+            (id, 0) => cluster.stop(id).await,
+            (id, _) => cluster.kill(id).await,
+        }
+    }
+    for id in cluster.controllers() {
+        cluster.kill(id).await;
+    }
+
+    let mut lost = Vec::new();
+    let survivor = CONTROLLERS[below(3)];
+    let has_new_addresses = is_dynamic && below(3) == 0;
+    for id in CONTROLLERS.into_iter().filter(|&id| id != survivor) {
+        match below(3) {
+            0 if has_new_addresses => {}
+            1 if !has_new_addresses => lost.push(id),
+            _ => lose_disk(&mut cluster, id),
+        }
+    }
+    let mut starting = BTreeSet::from([2]);
+    if has_new_addresses || below(2) == 0 {
+        cluster.kill(1).await;
+        starting.insert(1);
+    }
+    if has_new_addresses {
+        change_addresses(&mut cluster, &[1, 2]);
+    }
+    let voters: Vec<NodeId> = CONTROLLERS.into_iter().filter(|id| !lost.contains(id)).collect();
+    let mut repaired = voters[below(voters.len())];
+    starting.extend(voters.iter().filter(|&&id| id != repaired));
+    starting.iter().for_each(|&id| cluster.begin_start(id));
+
+    let mut copied = BTreeSet::new();
+    for attempt in 0.. {
+        assert!(attempt < 5, "seed {seed}: the errors lead in a circle");
+        let copies = copied.iter().map(|&id| copy_log(&cluster, id, repaired)).collect();
+        let to_copy = match repair(&cluster, repaired, RepairOptions { copies, ..without(&lost) }).await {
+            Ok(_) => break,
+            // A static quorum elects its survivor once all voters run.
+            Err(RepairError::HasLeader(_)) if !is_dynamic && lost.is_empty() => break,
+            Err(RepairError::BetterController(id)) => {
+                cluster.kill(id).await;
+                starting.remove(&id);
+                cluster.begin_start(repaired);
+                starting.insert(std::mem::replace(&mut repaired, id));
+                continue;
+            }
+            Err(RepairError::BetterBroker(id)) => vec![id],
+            Err(RepairError::Unasked(names)) => {
+                names.iter().map(|name| name.parse().unwrap()).filter(|id| !lost.contains(id)).collect()
+            }
+            Err(error) => panic!("seed {seed}: {error}"),
+        };
+        for id in to_copy {
+            cluster.kill(id).await;
+            starting.remove(&id);
+            copied.insert(id);
+        }
+    }
+
+    for id in copied.into_iter().chain([repaired]) {
+        cluster.begin_start(id);
+        starting.insert(id);
+    }
+    finish_starts(&mut cluster, &Vec::from_iter(starting)).await;
+    assert_works(&cluster, &voters, &topics).await;
+    let conditions: BTreeMap<_, _> = [1, 2].map(|id| (id, cluster.server(id).conditions().list())).into();
+    assert!(!format!("{conditions:?}").contains("unrelated-log"), "seed {seed}: {conditions:?}");
+}
+
+async fn repair_outages(seeds: std::ops::Range<u64>) {
+    testkit::simulate();
+    for seed in seeds {
+        println!("seed {seed}");
+        repair_outage(seed).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn repair_keeps_every_topic_that_a_surviving_disk_has() {
+    repair_outages(0..4).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "takes minutes"]
+async fn repair_keeps_every_topic_under_many_seeds() {
+    repair_outages(4..100).await;
+}
