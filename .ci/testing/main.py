@@ -39,8 +39,7 @@ def parse_arguments() -> Options:
     parser.add_argument("--fast", action="store_true",
                         help="--all without third-party clients (interop, cluster) and Apache Kafka (peer)")
     parser.add_argument("--long", action="store_true",
-                        help="also run all seeds, the ignored tests, two hours of simulation "
-                             "(VLTAVA_SIMULATION_MINUTES) and the long steps")
+                        help="also run all fixed seeds, the ignored tests, an hour of new seeds and the long steps")
     parser.add_argument("--only", action="append", default=[], choices=names, metavar="STEP",
                         help="run one step; may be repeated. The step `kubernetes` runs only with this flag")
     parser.add_argument("--install", action="store_true",

@@ -121,7 +121,8 @@ def test_names(binary: Artifact) -> list[str]:
 def form(options: Options) -> dict[str, str]:
     """The variables that select the short or the long form of the tests, unless the user has set them."""
     if options.long:
-        defaults = {"VLTAVA_SIMULATION_MINUTES": "120"}
+        # One seed of each long simulation. The step `search` runs many, in an optimized build.
+        defaults = {"VLTAVA_SIMULATION_MINUTES": "0"}
     elif os.environ.get("VLTAVA_SHORT", "true") == "true":
         # As in the simulation, only the other forms try new seeds, so a rare input cannot fail an unrelated change.
         defaults = {"VLTAVA_SHORT": "true", "PROPTEST_CASES": "48", "PROPTEST_RNG_SEED": "1"}

@@ -262,6 +262,10 @@ def fuzz(_: Run, result: Result) -> None:
         result.skip("the nightly toolchain is not installed; run `rustup toolchain install nightly`")
 
 
+def search(_: Run, result: Result) -> None:
+    result.check([".ci/search", "--minutes", "60"])
+
+
 def canaries(run: Run, result: Result) -> None:
     skipped = run.scratch / "canaries.skipped"
     tests = ["env", f"VLTAVA_SKIPPED={skipped}",
@@ -319,6 +323,7 @@ STEPS = (
     Step("packages", "the release's files, installed on a minimal Debian root", deployment, ("cli",), When.LONG),
     Step("pip", "pip install from the directory and from a git URL", python_package, ("streams",), When.LONG),
     Step("fuzz", "each fuzz target for 60 seconds", fuzz, ("protocol", "server"), When.LONG),
+    Step("search", "the long simulations with new seeds, for an hour", search, SERVER, When.LONG),
     Step("canaries", "injected bugs and clock jumps", canaries, SERVER, When.LONG),
     Step("macos", "compile check for macOS", elsewhere("aarch64-apple-darwin"), WHOLE_TREE, When.LONG),
     Step("arm", "compile check for Linux on ARM", elsewhere("aarch64-unknown-linux-gnu"), WHOLE_TREE, When.LONG),

@@ -136,7 +136,8 @@ class Selection(unittest.TestCase):
 
     def test_weekly_workflow_has_every_long_step(self):
         matrix = re.findall(r"(?m)^ {10}- ([a-z ]+)$", (ROOT / ".github/workflows/long.yml").read_text())
-        named = Options(only=("tools", *" ".join(matrix).split()), long=True)
+        # `search` has a nightly workflow.
+        named = Options(only=("tools", "search", *" ".join(matrix).split()), long=True)
         self.assertEqual([step.name for step in STEPS if step.is_selected(named)],
                          [step.name for step in STEPS if step.is_selected(Options(long=True))])
 

@@ -1,4 +1,5 @@
 # Runs `./test --long` once a week. It is divided, because a job may take at most six hours.
+# The step `search` has a nightly workflow of its own.
 name: long
 on:
   schedule:

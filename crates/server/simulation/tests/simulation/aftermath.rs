@@ -346,6 +346,6 @@ fn lost_small_files_change_no_record() {
 
 #[test]
 #[ignore = "takes minutes"]
-fn lost_small_files_change_no_record_in_many_runs() {
+fn lost_small_files_change_no_record_for_a_long_time() {
     run_all(super::seeds_for_minutes());
 }

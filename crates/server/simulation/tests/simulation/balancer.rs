@@ -30,7 +30,7 @@ fn balancer_keeps_the_invariants_under_faults() {
 #[test]
 #[ignore = "takes minutes"]
 fn balancer_keeps_the_invariants_for_a_long_time() {
-    super::run_for_minutes(|seed| with_balancer(Shape::cluster(seed)), &[MOVED]);
+    super::run_for_minutes(|seed| with_balancer(Shape::cluster(seed)));
 }
 
 /// Four brokers, and one partition on the first three. The balancer is off.

@@ -107,7 +107,8 @@ fn run(shape: &Shape, steps: Vec<Step>) -> BTreeMap<&'static str, u64> {
     };
     eprintln!("{shape:?}");
     // Do not shrink for a planted bug, which needs no diagnosis, or with a trace, which has shown everything.
-    if given("VLTAVA_CANARY").is_none() && !trace::is_on() {
+    let is_wanted = given("VLTAVA_SIMULATION_SHRINK").is_none_or(|value| value != "false");
+    if is_wanted && given("VLTAVA_CANARY").is_none() && !trace::is_on() {
         eprintln!("seed {} fails, and its script is being shrunk: {}", shape.seed, failure.what);
         let smallest;
         (smallest, failure) = shrink(shape, steps, failure);
@@ -199,25 +200,25 @@ fn seeds_for_minutes() -> impl Iterator<Item = u64> {
     (first..).take_while(move |&seed| seed == first || clock.monotonic() < until)
 }
 
-fn run_for_minutes(shape: fn(u64) -> Shape, sometimes: &[&'static str]) {
-    let is_one_seed = given("VLTAVA_SIMULATION_MINUTES").is_some_and(|minutes| minutes == "0");
-    run_all(seeds_for_minutes().map(shape), usize::MAX, if is_one_seed { &[] } else { sometimes });
+/// The runs with fixed seeds require the rare situations. A short search need not reach them.
+fn run_for_minutes(shape: fn(u64) -> Shape) {
+    run_all(seeds_for_minutes().map(shape), usize::MAX, &[]);
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn clients_see_what_they_were_promised_for_a_long_time() {
-    run_for_minutes(Shape::single, SOMETIMES);
+    run_for_minutes(Shape::single);
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn cluster_keeps_its_invariants_for_a_long_time() {
-    run_for_minutes(Shape::cluster, SOMETIMES_IN_A_CLUSTER);
+    run_for_minutes(Shape::cluster);
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn large_nodes_keep_their_invariants_for_a_long_time() {
-    run_for_minutes(Shape::large_nodes, SOMETIMES_ON_LARGE_NODES);
+    run_for_minutes(Shape::large_nodes);
 }

@@ -311,7 +311,7 @@ fn acknowledged_records_on_any_disk_are_served() {
 
 #[test]
 #[ignore = "takes minutes"]
-fn acknowledged_records_survive_many_disasters() {
+fn acknowledged_records_survive_many_disasters_for_a_long_time() {
     run_all(super::seeds_for_minutes());
 }
 

@@ -292,10 +292,9 @@ fn gap_includes_an_unverified_neighbour_with_corrupt_indexes() {
 }
 
 #[test]
-#[ignore = "takes a minute"]
-fn consumers_pass_many_accepted_gaps() {
-    (3..60).for_each(pass_a_gap);
-    (2..40).for_each(pass_small_gaps);
+#[ignore = "takes minutes"]
+fn consumers_pass_many_accepted_gaps_for_a_long_time() {
+    crate::seeds_for_minutes().inspect(|&seed| pass_a_gap(seed)).for_each(pass_small_gaps);
 }
 
 #[test]

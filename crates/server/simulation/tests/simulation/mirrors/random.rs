@@ -126,7 +126,7 @@ fn failover_in_mid_stream_leaves_a_writable_prefix() {
 
 #[test]
 #[ignore = "takes minutes"]
-fn many_mirrors() {
+fn many_mirrors_for_a_long_time() {
     seeds_for_minutes().for_each(run);
 }
 

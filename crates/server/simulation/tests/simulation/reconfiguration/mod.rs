@@ -272,6 +272,6 @@ fn no_change_makes_an_election_lose_committed_records() {
 
 #[test]
 #[ignore = "takes minutes"]
-fn many_changes_make_no_election_lose_committed_records() {
+fn many_changes_make_no_election_lose_committed_records_for_a_long_time() {
     run_all(super::seeds_for_minutes());
 }

@@ -115,9 +115,9 @@ fn no_mix_of_outages_loses_a_record_that_one_disk_holds() {
 }
 
 #[test]
-#[ignore = "repeats the test with more seeds"]
-fn many_mixes_of_outages_lose_no_record_that_one_disk_holds() {
-    (12..150).for_each(run_outages);
+#[ignore = "takes minutes"]
+fn many_mixes_of_outages_lose_no_record_that_one_disk_holds_for_a_long_time() {
+    crate::seeds_for_minutes().for_each(run_outages);
 }
 
 #[test]

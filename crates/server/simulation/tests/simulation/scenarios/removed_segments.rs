@@ -236,7 +236,7 @@ fn every_record_that_a_disk_held_is_served_or_saved() {
 }
 
 #[test]
-#[ignore = "repeats the test with more seeds"]
-fn every_record_that_a_disk_held_is_served_or_saved_in_many_runs() {
-    (6..100).for_each(run_sweep);
+#[ignore = "takes minutes"]
+fn every_record_that_a_disk_held_is_served_or_saved_for_a_long_time() {
+    crate::seeds_for_minutes().for_each(run_sweep);
 }

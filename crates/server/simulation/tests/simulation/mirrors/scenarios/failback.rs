@@ -156,7 +156,7 @@ fn groups_skip_nothing_whether_or_not_they_ran_on_the_standby() {
 
 #[test]
 #[ignore = "takes minutes"]
-fn many_failbacks() {
+fn many_failbacks_for_a_long_time() {
     seeds_for_minutes().for_each(fail_back_with_kills);
 }
 
