@@ -317,6 +317,17 @@ groups:
           details: '`vltava cluster conditions --name controller-unreachable` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#controller-unreachable'
 
+      - alert: VltavaUnrelatedLog
+        expr: |
+          instance:vltava_problem:unexplained{name="unrelated-log"}
+        for: 0s
+        labels: {condition: unrelated-log, severity: error}
+        annotations:
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''unrelated-log''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}unrelated-log on {{ $labels.instance }}{{ end }}'
+          description: 'Two nodes have metadata logs with different histories, and ignore each other. If the active controller has the wrong one, topics and users are missing. Delete nothing. `vltava cluster conditions --name unrelated-log` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name unrelated-log` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#unrelated-log'
+
       - alert: VltavaBalancerBlocked
         expr: |
           max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="balancer-blocked",problem!=""})

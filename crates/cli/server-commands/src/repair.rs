@@ -98,7 +98,7 @@ impl Repair {
 }
 
 fn refuse(mut report: Report, reason: impl std::fmt::Display, as_json: bool) -> Result<ExitCode, Failure> {
-    report.refuse("the quorum", "is not repaired", reason);
+    report.refuse("quorum", "repair", reason);
     Ok(report.print(as_json)?)
 }
 

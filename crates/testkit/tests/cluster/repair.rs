@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use broker::repair::{Repair, RepairError, RepairOptions, RepairPlan};
 use runtime::Random;
-use testkit::{TestCluster, free_port, wait_until};
+use testkit::{ClusterBuilder, TestCluster, free_port, wait_until};
 use types::NodeId;
 use vltava_client::environment;
 
@@ -14,7 +14,12 @@ use crate::cluster::support::*;
 
 const CONTROLLERS: [NodeId; 3] = [101, 102, 103];
 /// Long enough for every node to give up the old leader, and to try all controllers.
-const SETTLING_TIME: Duration = Duration::from_secs(10);
+const SETTLING_TIME: Duration = Duration::from_secs(6);
+
+/// Nodes without a leader retry less often, which saves most of these tests' CPU time.
+fn quiet(builder: ClusterBuilder) -> ClusterBuilder {
+    builder.set("controller.quorum.retry.backoff.ms", "300")
+}
 
 fn log_of(cluster: &TestCluster, id: NodeId) -> PathBuf {
     cluster.data(id).join("__cluster_metadata-0")
@@ -85,7 +90,7 @@ async fn assert_works(cluster: &TestCluster, voters: &[NodeId], topics: &[String
 #[tokio::test(start_paused = true)]
 async fn dynamic_quorum_continues_after_the_loss_of_two_disks() {
     testkit::simulate();
-    let mut cluster = combined(3).dynamic().start().await;
+    let mut cluster = quiet(combined(3)).dynamic().start().await;
     create(&cluster, "orders", &[1, 2, 3], &[]).await;
     write(&cluster, 1, "orders", &["a", "b"]).await;
     assert!(rejection(&cluster, 1, without(&[])).await.contains("stop this node first"));
@@ -120,7 +125,7 @@ async fn dynamic_quorum_continues_after_the_loss_of_two_disks() {
 async fn static_quorum_becomes_dynamic_only_if_a_voter_is_left_out() {
     testkit::simulate();
     for (lost, voters) in [(&[][..], &CONTROLLERS[..]), (&[103], &[101, 102])] {
-        let mut cluster = separate(3, 1).start().await;
+        let mut cluster = quiet(separate(3, 1)).start().await;
         create(&cluster, "orders", &[1], &[]).await;
         tokio::time::sleep(SETTLING_TIME).await;
         for id in [1, 103, 102, 101] {
@@ -143,7 +148,7 @@ async fn static_quorum_becomes_dynamic_only_if_a_voter_is_left_out() {
 #[tokio::test(start_paused = true)]
 async fn stored_removal_is_undone_and_an_address_needs_the_right_node() {
     testkit::simulate();
-    let mut cluster = separate(3, 1).dynamic().start().await;
+    let mut cluster = quiet(separate(3, 1)).dynamic().start().await;
     create(&cluster, "orders", &[1], &[]).await;
     let quorum = admin(&cluster).describe_quorum().await.unwrap();
     let leader = quorum.leader;
@@ -176,7 +181,7 @@ async fn repair_outage(seed: u64) {
     let random = Random::seeded(seed);
     let below = |limit: usize| (random.next_u64() % limit as u64) as usize;
     let is_dynamic = below(3) > 0;
-    let mut builder = if is_dynamic { separate(3, 2).dynamic() } else { separate(3, 2) };
+    let mut builder = quiet(if is_dynamic { separate(3, 2).dynamic() } else { separate(3, 2) });
     if below(2) == 0 {
         builder = builder
             .set("metadata.log.max.record.bytes.between.snapshots", "1024")
@@ -274,11 +279,11 @@ async fn repair_outages(seeds: std::ops::Range<u64>) {
 
 #[tokio::test(start_paused = true)]
 async fn repair_keeps_every_topic_that_a_surviving_disk_has() {
-    repair_outages(0..4).await;
+    repair_outages(0..2).await;
 }
 
 #[tokio::test(start_paused = true)]
 #[ignore = "takes minutes"]
 async fn repair_keeps_every_topic_under_many_seeds() {
-    repair_outages(4..100).await;
+    repair_outages(2..100).await;
 }

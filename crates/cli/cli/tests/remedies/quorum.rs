@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::Value;
 use testkit::{BrokerProcess, TestCluster, wait_until};
 
-use super::{Operator, VLTAVA};
+use super::{LOOK_INTERVAL, Operator, VLTAVA};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quorum_with_a_lost_voter_and_an_empty_one_is_described_and_repaired() {
@@ -62,5 +62,9 @@ async fn health_names_a_controller_with_an_unrelated_log() {
     cluster.set(103, "controller.quorum.bootstrap.servers", &servers);
     cluster.disk(103).remove_dir_all(&cluster.data(103).join("__cluster_metadata-0")).unwrap();
     cluster.start(&[103]).await;
-    operator.run("vltava cluster health --wait 100");
+    let health = async || {
+        tokio::time::sleep(LOOK_INTERVAL).await;
+        operator.run("vltava cluster health || true")
+    };
+    wait_until("the mismatch has ended", health, |text| text.contains("healthy") && !text.contains("histories")).await;
 }

@@ -6,6 +6,7 @@ pub mod voters;
 use std::time::Duration;
 
 use clap::Args;
+use conditions::finding::Finding;
 use health::Style;
 use health::metadata_lag;
 pub use health::metadata_lag::leader_end;
@@ -62,32 +63,32 @@ impl Describe {
 /// The report of a command that has reached no leader. It has a failure, so the exit code is 1.
 async fn without_leader(admin: &Admin, error: AdminError) -> Result<Report, Failure> {
     let admin = admin.within(DIAGNOSIS_TIMEOUT.min(admin.timeout()));
-    let (replicas, failure) = tokio::join!(Replicas::read(&admin), explained(&admin, error));
+    let (replicas, finding) = tokio::join!(Replicas::read(&admin), explained(&admin, &error));
     if replicas.is_empty() {
-        return Err(failure);
+        let text = |finding: Finding| format!("{}: {}; {}", finding.problem, finding.cause, finding.remedy);
+        return Err(finding.map_or_else(|| error.into(), |finding| Failure::new(text(finding))));
     }
+
+    let cause = finding.map_or_else(|| explain(&error), |finding| format!("{}; {}", finding.cause, finding.remedy));
+    let failure = format!("no leader responds: {cause}; see docs/how-to/repair-the-quorum.md");
     let mut report = Report::new();
     replicas.add_to(&mut report);
     report.set("leader", Value::Null);
     // A command that fails as a whole has this member.
-    report.set("error", failure.to_string());
-    report.refuse("the controller quorum", "has no reachable leader", failure);
+    report.set("error", failure.as_str());
+    report.refuse("controller", "quorum", failure);
     Ok(report)
 }
 
-/// Replaces a timeout by its cause, such as stopped voters, if the brokers' metadata shows one. The error itself names
-/// the node that has received the request, which may be the only one that runs.
-async fn explained(admin: &Admin, error: AdminError) -> Failure {
+/// The cause of a timeout, such as stopped voters, if the brokers' metadata shows one. The error itself names the node
+/// that has received the request, which may be the only one that runs.
+async fn explained(admin: &Admin, error: &AdminError) -> Option<Finding> {
     // `is_for_controllers` is true with `--bootstrap-controller`.
     if admin.is_for_controllers() {
-        return error.into();
+        return None;
     }
-    // This connects to each unfenced broker. If that fails too, the original error is reported.
-    let Ok(nodes) = Nodes::read(admin, STYLE).await else { return error.into() };
-    match nodes.explain(admin, &error, STYLE).await {
-        Some(finding) => Failure::new(format!("{}: {}; {}", finding.problem, finding.cause, finding.remedy)),
-        None => error.into(),
-    }
+    // This connects to each unfenced broker.
+    Nodes::read(admin, STYLE).await.ok()?.explain(admin, error, STYLE).await
 }
 
 /// Adds the text form: the leader, and a row for each voter and observer.

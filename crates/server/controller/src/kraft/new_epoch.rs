@@ -115,8 +115,9 @@ impl Files<'_> {
         if !self.disk.exists(&path) {
             return Ok(());
         }
-        self.disk.rename(&path, &self.kept.join(name))?;
-        self.disk.sync_dir(&self.kept)?;
+        // A rename between two directories is not atomic under a power failure on every file system.
+        copy(self.disk, &path, &self.kept)?;
+        self.disk.remove_file(&path)?;
         self.disk.sync_dir(&self.path)
     }
 
