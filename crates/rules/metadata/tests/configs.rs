@@ -228,12 +228,33 @@ fn feature_levels_change_only_within_what_all_nodes_support() {
 }
 
 #[test]
+fn controller_limits_the_levels_only_while_it_is_a_voter() {
+    let mut cluster = Cluster::of(version("3.9"), 1);
+    cluster.ask(Command::RegisterController(RegisterController {
+        controller_id: 101,
+        incarnation_id: types::Uuid::from_bytes([1; 16]),
+        endpoints: Vec::new(),
+        features: vec![range("metadata.version", 1, version("3.9").level())],
+    }));
+    let mut upgrade = |voters: &[types::NodeId]| {
+        cluster.voters = voters.to_vec();
+        let result = cluster.update_feature("metadata.version", version("4.1").level(), UpgradeType::Upgrade);
+        result.map_err(|refusal| refusal.message.to_string())
+    };
+
+    let rejected = Err("metadata.version cannot be set to 27: controller 101 supports levels 1 to 21.".to_owned());
+    assert_eq!(upgrade(&[100, 101]), rejected);
+    assert_eq!(upgrade(&[]), rejected, "the voters are unknown");
+    assert_eq!(upgrade(&[100]), Ok(()));
+}
+
+#[test]
 fn updates_of_one_request_are_made_together_or_not_at_all() {
     let mut cluster = Cluster::of(version("3.9"), 1);
     let update =
         |name: &str, level| FeatureUpdate { feature: Str::from(name), level, upgrade_type: UpgradeType::Upgrade };
     let mut ask = |updates: Vec<FeatureUpdate>, validate_only| {
-        let answer = cluster.ask(Command::UpdateFeatures(UpdateFeatures { updates, validate_only }));
+        let answer = cluster.ask(Command::UpdateFeatures(UpdateFeatures { updates, validate_only, voters: Vec::new() }));
         let Answer::UpdateFeatures(result) = answer else { panic!() };
         (result.map_err(|refusal| refusal.code), cluster.image().features().len())
     };

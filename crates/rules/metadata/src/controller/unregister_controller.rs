@@ -1,5 +1,4 @@
-//! Removes the registration of a controller that left the cluster (UnregisterController, key 94). Until then, the
-//! levels that it supported limit feature upgrades.
+//! Removes the registration of a controller that left the cluster (UnregisterController, key 94).
 
 use internal_records::{MetadataRecord, UnregisterControllerRecord};
 use types::{ErrorCode, NodeId};

@@ -1,12 +1,15 @@
 //! Changes feature levels, atomically for the whole request (UpdateFeatures, key 57).
 //!
-//! This node, every registered broker and every registered controller must support the level. A downgrade must be
-//! requested explicitly, and `metadata.version` can be downgraded only if both levels have the same record format. The
-//! quorum, not the controller, decides `kraft.version`.
+//! This node, every registered broker and every registered voter must support the level. A downgrade must be requested
+//! explicitly, and `metadata.version` can be downgraded only if both levels have the same record format. The quorum,
+//! not the controller, decides `kraft.version`.
+//!
+//! Apache Kafka also checks the controllers that are no longer voters. One of them can then block every upgrade, because
+//! removing its registration needs `metadata.version` 4.4-IV2.
 
 use std::collections::BTreeMap;
 
-use types::{ErrorCode, Str};
+use types::{ErrorCode, NodeId, Str};
 
 use super::draft::{Draft, MIN_IN_SYNC_REPLICAS};
 use super::min_in_sync;
@@ -22,6 +25,8 @@ pub struct UpdateFeatures {
     pub updates: Vec<FeatureUpdate>,
     /// Validates the request without applying it.
     pub validate_only: bool,
+    /// The voters of the metadata quorum. If it is empty, every registered controller counts as one.
+    pub voters: Vec<NodeId>,
 }
 
 /// The update of one feature.
@@ -61,7 +66,7 @@ impl UpgradeType {
 /// Applies all updates or, after an error or for a validation, none. `draft` collects the records.
 pub(super) fn update(draft: &mut Draft<'_>, command: UpdateFeatures) -> Result<(), Refusal> {
     let before = draft.mark();
-    let result = update_all(draft, &command.updates);
+    let result = update_all(draft, &command.updates, &command.voters);
     if result.is_err() || command.validate_only {
         draft.roll_back(before);
     }
@@ -69,7 +74,7 @@ pub(super) fn update(draft: &mut Draft<'_>, command: UpdateFeatures) -> Result<(
 }
 
 /// Validates all updates, and only then writes their records.
-fn update_all(draft: &mut Draft<'_>, updates: &[FeatureUpdate]) -> Result<(), Refusal> {
+fn update_all(draft: &mut Draft<'_>, updates: &[FeatureUpdate], voters: &[NodeId]) -> Result<(), Refusal> {
     let wanted: BTreeMap<&Str, i16> = updates.iter().map(|update| (&update.feature, update.level)).collect();
     if wanted.len() != updates.len() {
         return Err(Refusal::new(ErrorCode::InvalidRequest, "A feature appears more than once in the request."));
@@ -79,7 +84,7 @@ fn update_all(draft: &mut Draft<'_>, updates: &[FeatureUpdate]) -> Result<(), Re
     let metadata_level = wanted.get(&Str::from_static(METADATA_VERSION)).copied();
     for update in updates {
         check_direction(draft, update)?;
-        check_support(draft, update)?;
+        check_support(draft, update, voters)?;
         if update.feature == METADATA_VERSION {
             check_metadata_version(draft, update)?;
         } else {
@@ -137,9 +142,9 @@ fn check_direction(draft: &Draft<'_>, update: &FeatureUpdate) -> Result<(), Refu
     Ok(())
 }
 
-/// Checks that this controller and every registered node support the level. A node that does not list the feature
-/// supports only level 0.
-fn check_support(draft: &Draft<'_>, update: &FeatureUpdate) -> Result<(), Refusal> {
+/// Checks that this controller and the registered brokers and voters support the level. A node that does not list the
+/// feature supports only level 0.
+fn check_support(draft: &Draft<'_>, update: &FeatureUpdate, voters: &[NodeId]) -> Result<(), Refusal> {
     let check = |who: String, range: Option<&FeatureRange>| {
         if range.map_or(update.level == 0, |range| range.contains(update.level)) {
             return Ok(());
@@ -153,7 +158,7 @@ fn check_support(draft: &Draft<'_>, update: &FeatureUpdate) -> Result<(), Refusa
         check(format!("broker {}", broker.id), range_in(&broker.features).as_ref())?;
     }
     // This controller was checked above by its own settings.
-    for controller in draft.image().controllers().values().filter(|other| other.id != draft.options().node_id) {
+    for controller in draft.image().voting_controllers(voters).filter(|other| other.id != draft.options().node_id) {
         check(format!("controller {}", controller.id), range_in(&controller.features).as_ref())?;
     }
     Ok(())

@@ -139,6 +139,12 @@ impl ClusterImage {
         &self.controllers
     }
 
+    /// The registered controllers among the `voters` of the metadata quorum, or all if the caller knows no voter.
+    /// The registration of a removed controller can stay forever, so it must not decide what the cluster may do.
+    pub fn voting_controllers<'i>(&'i self, voters: &'i [NodeId]) -> impl Iterator<Item = &'i Arc<ControllerNode>> {
+        self.controllers.values().filter(|controller| voters.is_empty() || voters.contains(&controller.id))
+    }
+
     /// Whether both images have the same topics and configs. That takes constant time if neither was changed.
     pub(crate) fn has_same_topics_and_configs(&self, other: &ClusterImage) -> bool {
         self.topic_ids == other.topic_ids && self.configs == other.configs

@@ -52,6 +52,7 @@ pub struct Cluster {
     pub log: Vec<MetadataRecord>,
     pub now: Now,
     pub options: ControllerOptions,
+    pub voters: Vec<NodeId>,
     producer_ids: BTreeSet<i64>,
     seed: u128,
 }
@@ -80,6 +81,7 @@ impl Cluster {
             log: Vec::new(),
             now: Now::at_ms(1_000),
             options,
+            voters: Vec::new(),
             producer_ids: BTreeSet::new(),
             seed: 7,
         };
@@ -317,7 +319,8 @@ impl Cluster {
 
     pub fn update_feature(&mut self, name: &str, level: i16, upgrade_type: UpgradeType) -> Result<(), Refusal> {
         let updates = vec![FeatureUpdate { feature: Str::from(name), level, upgrade_type }];
-        match self.ask(Command::UpdateFeatures(UpdateFeatures { updates, validate_only: false })) {
+        let voters = self.voters.clone();
+        match self.ask(Command::UpdateFeatures(UpdateFeatures { updates, validate_only: false, voters })) {
             Answer::UpdateFeatures(result) => result,
             other => panic!("{other:?}"),
         }

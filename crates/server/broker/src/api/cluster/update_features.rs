@@ -60,7 +60,8 @@ async fn update(context: &Context, mut updates: Vec<FeatureUpdate>, validate_onl
 }
 
 async fn submit(context: &Context, updates: Vec<FeatureUpdate>, validate_only: bool) -> Result<(), Failure> {
-    match context.ask_controller(Command::UpdateFeatures(UpdateFeatures { updates, validate_only })).await {
+    let voters = context.node.kraft.status().voter_ids();
+    match context.ask_controller(Command::UpdateFeatures(UpdateFeatures { updates, validate_only, voters })).await {
         Ok(Answer::UpdateFeatures(result)) => result.map_err(|Refusal { code, message }| (code, Some(message))),
         // Only a bug can make the controller return the result of another command.
         Ok(_) => Err((ErrorCode::UnknownServerError, None)),
@@ -105,8 +106,10 @@ fn obstacle(context: &Context, update: &FeatureUpdate) -> Option<String> {
 
     let image = cluster.image();
     let brokers = image.brokers().values().map(|broker| (broker.id, &broker.features));
-    let mut nodes = brokers.chain(image.controllers().values().map(|controller| (controller.id, &controller.features)));
-    // `?` returns no obstacle if every registered node supports the level.
+    let voters = context.node.kraft.status().voter_ids();
+    let controllers = image.voting_controllers(&voters).map(|controller| (controller.id, &controller.features));
+    let mut nodes = brokers.chain(controllers);
+    // `?` returns no obstacle if every node supports the level.
     let (id, _) = nodes.find(|(_, features)| !features.iter().any(supports))?;
     Some(format!("node {id} does not support that level"))
 }

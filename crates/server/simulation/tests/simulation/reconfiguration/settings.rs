@@ -66,7 +66,8 @@ impl Run {
             _ => (0, UpgradeType::SafeDowngrade),
         };
         let update = FeatureUpdate { feature: ELIGIBLE_LEADER_REPLICAS_VERSION.into(), level, upgrade_type };
-        self.ask(Command::UpdateFeatures(UpdateFeatures { updates: vec![update], validate_only: false }));
+        let updates = vec![update];
+        self.ask(Command::UpdateFeatures(UpdateFeatures { updates, validate_only: false, voters: Vec::new() }));
     }
 
     /// Turns unclean elections on for a while.
