@@ -259,8 +259,12 @@ const REMOTE_STORAGE: Layers = &[&["catalog_topic", "producer_ids"], &["remote"]
 
 const BROKER_STATE: Layers = &[&["authentication", "authorization", "telemetry"], &["activity"], &["node"], &["load"]];
 const REQUEST_PATH: Layers = &[&["layout"], &["removed_versions"], &["request"], &["api"], &["router"]];
-const BROKER: Layers =
-    &[&["config_rules", "metric_names", "publish"], &["gauges", "http", "lag", "survey"], &["api"], &["lifecycle"]];
+const BROKER: Layers = &[
+    &["config_rules", "metric_names", "publish"],
+    &["gauges", "http", "lag", "survey"],
+    &["api"],
+    &["lifecycle", "repair"],
+];
 
 #[test]
 fn server_modules_import_from_lower_layers_only() {
@@ -307,7 +311,7 @@ const TERMINAL: Layers = &[
     &["denials", "keys", "screen", "service_keys", "stop"],
     &["output", "quick_build", "waiting"],
     &["conditions", "exit", "parse"],
-    &["input", "roles"],
+    &["input", "question", "roles"],
     &["pairs", "password"],
     &["java_options", "origins"],
     &["strimzi_options"],
@@ -332,7 +336,7 @@ const SERVER_COMMANDS: Layers = &[
     &["proxy", "registry", "tables"],
     &["worker"],
     &["serve"],
-    &["dev", "restore", "store_check"],
+    &["dev", "repair", "restore", "store_check"],
 ];
 
 #[rustfmt::skip]

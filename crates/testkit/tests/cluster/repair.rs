@@ -159,12 +159,15 @@ async fn stored_removal_is_undone_and_an_address_needs_the_right_node() {
     }
     let removal = admin(&cluster).within(Duration::from_millis(500)).remove_raft_voter(leader, directory).await;
     assert!(removal.is_err(), "the removal cannot commit");
+    // The broker would repeat the request after the repair.
+    cluster.kill(1).await;
     cluster.kill(leader).await;
     cluster.disk(others[0]).remove_dir_all(&log_of(&cluster, others[0])).unwrap();
 
     let advertise = |cluster: &mut TestCluster, id| {
         cluster.set(leader, "advertised.listeners", &format!("CONTROLLER://{}", cluster.controller_address(id)));
     };
+    let others = [others[0], others[1], 1];
     others.iter().for_each(|&id| cluster.begin_start(id));
     advertise(&mut cluster, others[1]);
     let error = rejection(&cluster, leader, without(&[])).await;
