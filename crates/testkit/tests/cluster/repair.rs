@@ -179,8 +179,9 @@ async fn stored_removal_is_undone_and_an_address_needs_the_right_node() {
     assert_works(&cluster, &CONTROLLERS, &["orders".to_owned()]).await;
 }
 
-/// Causes an outage that the seed chooses, and repairs it, beginning on any controller.
-async fn repair_outage(seed: u64) {
+/// Causes an outage that the seed chooses, and repairs it, beginning on any controller. Returns the plan, unless
+/// the quorum has needed none.
+async fn repair_outage(seed: u64) -> Option<RepairPlan> {
     let random = Random::seeded(seed);
     let below = |limit: usize| (random.next_u64() % limit as u64) as usize;
     let is_dynamic = below(3) > 0;
@@ -235,11 +236,15 @@ async fn repair_outage(seed: u64) {
     starting.iter().for_each(|&id| cluster.begin_start(id));
 
     let mut copied = BTreeSet::new();
+    let mut applied = None;
     for attempt in 0.. {
         assert!(attempt < 5, "seed {seed}: the errors lead in a circle");
         let copies = copied.iter().map(|&id| copy_log(&cluster, id, repaired)).collect();
         let to_copy = match repair(&cluster, repaired, RepairOptions { copies, ..without(&lost) }).await {
-            Ok(_) => break,
+            Ok(plan) => {
+                applied = Some(plan);
+                break;
+            }
             // A static quorum elects its survivor once all voters run.
             Err(RepairError::HasLeader(_)) if !is_dynamic && lost.is_empty() => break,
             Err(RepairError::BetterController(id)) => {
@@ -270,14 +275,17 @@ async fn repair_outage(seed: u64) {
     assert_works(&cluster, &voters, &topics).await;
     let conditions: BTreeMap<_, _> = [1, 2].map(|id| (id, cluster.server(id).conditions().list())).into();
     assert!(!format!("{conditions:?}").contains("unrelated-log"), "seed {seed}: {conditions:?}");
+    applied
 }
 
-async fn repair_outages(seeds: std::ops::Range<u64>) {
+async fn repair_outages(seeds: std::ops::Range<u64>) -> Vec<RepairPlan> {
     testkit::simulate();
+    let mut plans = Vec::new();
     for seed in seeds {
         println!("seed {seed}");
-        repair_outage(seed).await;
+        plans.extend(repair_outage(seed).await);
     }
+    plans
 }
 
 #[tokio::test(start_paused = true)]
@@ -288,5 +296,7 @@ async fn repair_keeps_every_topic_that_a_surviving_disk_has() {
 #[tokio::test(start_paused = true)]
 #[ignore = "takes minutes"]
 async fn repair_keeps_every_topic_under_many_seeds() {
-    repair_outages(2..100).await;
+    let plans = repair_outages(2..100).await;
+    assert!(plans.iter().any(|plan| plan.source == 1), "no seed has continued a broker's log");
+    assert!(plans.iter().any(|plan| plan.becomes_dynamic), "no seed has made a quorum dynamic");
 }
