@@ -84,7 +84,7 @@ pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.fitness.timeout.ms" Int = Is("2500"), AtLeast(0), Medium, ReadOnly, Yes;
         "How long a disk may hang, or writes to the object store may fail, before fitter replicas take over, in \
         milliseconds. A full disk gets half of this time, and stale metadata a fifth more. 0 disables these checks."
-    "vltava.quorum.unanimous.bootstrap" Bool = Is("false"), Any, Medium, ReadOnly, Yes;
+    "vltava.quorum.unanimous.bootstrap" Bool = Is("true"), Any, Medium, ReadOnly, Yes;
         "Whether a controller with an empty metadata log needs the votes of all voters to become leader. A new cluster \
         then starts only when all its controllers run, and controllers that lost their disks cannot outvote one that \
         still has the log."

@@ -9,7 +9,7 @@ use std::time::Duration;
 use types::NodeId;
 
 /// The type of an in-flight request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum RequestKind {
     PreVote,
     Vote,
@@ -32,7 +32,7 @@ enum State {
 }
 
 /// The peers that have a request in flight or are backing off.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Connections {
     states: BTreeMap<NodeId, State>,
     last_correlation: u64,
@@ -110,6 +110,14 @@ impl Connections {
     /// Clears the state of all peers. Correlation ids keep increasing.
     pub(crate) fn reset_all(&mut self) {
         self.states.clear();
+    }
+
+    /// The requests in flight: the peer, the correlation id, the type, and when each times out.
+    pub(crate) fn in_flight(&self) -> impl Iterator<Item = (NodeId, u64, RequestKind, Duration)> + '_ {
+        self.states.iter().filter_map(|(&id, state)| match *state {
+            State::Waiting { correlation, kind, until } => Some((id, correlation, kind, until)),
+            State::BackingOff { .. } => None,
+        })
     }
 
     /// The deadlines of all request timeouts and backoffs.

@@ -30,7 +30,7 @@ impl Endpoint {
 }
 
 /// All listeners of a node. They are unique and sorted by name, so that equal sets compare as equal.
-#[derive(Clone, Debug, PartialEq, Eq, Default)]
+#[derive(Clone, Debug, PartialEq, Eq, Default, Hash)]
 pub struct Endpoints(Vec<Endpoint>);
 
 impl Endpoints {

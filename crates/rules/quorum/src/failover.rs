@@ -58,6 +58,13 @@ pub(crate) struct Failover {
     rounds: i64,
 }
 
+impl Failover {
+    /// This part of `Quorum::fingerprint`.
+    pub(crate) fn fingerprint(self, now: Duration) -> impl std::hash::Hash {
+        (self.epoch, self.resigned, self.until <= now)
+    }
+}
+
 impl Quorum {
     /// Handles `Input::LeaderLost`.
     /// That is a hint, which may be late or false, that the leader has refused a connection.

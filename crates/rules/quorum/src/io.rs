@@ -108,6 +108,21 @@ pub enum Input {
     Shutdown,
 }
 
+impl Input {
+    /// The epoch of the peer that has sent this request or response, if the message has it.
+    pub(crate) fn sender_epoch(&self) -> Option<LeaderEpoch> {
+        match self {
+            Input::Request { request: Request::Vote(vote), .. } => Some(vote.epoch),
+            Input::Request { request: Request::BeginQuorumEpoch(begin), .. } => Some(begin.epoch),
+            Input::Request { request: Request::EndQuorumEpoch(end), .. } => Some(end.epoch),
+            Input::Request { request: Request::Fetch(fetch), .. } => Some(fetch.epoch),
+            Input::Response { result: Ok(Response::Vote(vote)), .. } => Some(vote.leader.epoch),
+            Input::Response { result: Ok(Response::Fetch(fetch)), .. } => Some(fetch.leader.epoch),
+            _ => None,
+        }
+    }
+}
+
 /// An action for the driver to execute.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
@@ -240,6 +255,9 @@ pub enum Alarm {
         /// The error; `CORRUPT_MESSAGE` for a response of another kind.
         error: ErrorCode,
     },
+    /// This controller tries to become a voter by itself, and cannot for this reason.
+    #[error("this controller cannot become a voter: {0}")]
+    CannotJoin(Str),
     /// The epoch has reached its maximum value.
     #[error("epoch {0} is the maximum and cannot be incremented")]
     EpochsExhausted(LeaderEpoch),

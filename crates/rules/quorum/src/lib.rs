@@ -18,6 +18,7 @@
 //! | R13 | no message is fatal to an Apache Kafka node |
 //! | R14 | a pre-vote never raises the epoch; a replica that was partitioned does not depose a healthy leader |
 //! | R15 | if a majority is healthy, a leader is eventually elected |
+//! | R16 | otherwise each controller names the cause, and a repair keeps every committed record that a disk still has |
 
 mod batches;
 mod checkpoint;
@@ -26,6 +27,7 @@ mod control;
 mod eligibility;
 mod endpoints;
 mod failover;
+mod fingerprint;
 mod io;
 mod leadership;
 mod log_view;
@@ -37,11 +39,13 @@ mod outline;
 mod persist;
 mod quorum;
 mod random;
+mod rejoin;
 mod replica;
 mod report;
 mod role;
 mod slow_disks;
 mod snapshot_point;
+mod stall;
 mod state;
 mod transition;
 mod voters;
@@ -57,11 +61,12 @@ pub use endpoints::{Destination, Endpoint, Endpoints, MAX_ENDPOINTS};
 pub use io::{Alarm, Input, Output};
 pub use log_view::{EpochEnd, EpochStart, RecoveredLog, SnapshotInfo};
 pub use options::{CAUGHT_UP_WITHIN_MS, MAX_OBSERVERS, MAX_WAITING_FETCHES, OBSERVER_SESSION_MS, QuorumOptions};
-pub use origin::LogIdentity;
+pub use origin::{LOG_IDENTITY_FILE, LogIdentity};
 pub use outline::{LogOutline, UnrelatedLogs, best_log};
 pub use quorum::Quorum;
 pub use replica::ReplicaKey;
 pub use role::RoleName;
 pub use snapshot_point::SnapshotPoint;
+pub use stall::{Stall, Standing, Verdict};
 pub use state::{InvalidQuorumState, MAX_QUORUM_STATE_BYTES, QUORUM_STATE_FILE, QuorumState};
 pub use voters::{InvalidVoters, MAX_VOTERS, VersionRange, Voter, VoterSet, parse_bootstrap_servers};

@@ -12,7 +12,7 @@ use crate::origin::LogIdentity;
 use crate::voters::VoterSet;
 
 /// Where an epoch begins in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct EpochStart {
     /// The epoch.
     pub epoch: LeaderEpoch,
@@ -21,7 +21,7 @@ pub struct EpochStart {
 }
 
 /// Where an epoch ends in a log. Ordered by epoch, then by offset, which is how elections compare logs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EpochEnd {
     /// The requested epoch, or the largest earlier epoch in the log.
     pub epoch: LeaderEpoch,
@@ -79,7 +79,7 @@ pub(crate) enum Position {
 }
 
 /// The offsets, the epoch table and the snapshots of the local log. `snapshots` maps each id to the file's size.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(crate) struct LogView {
     start_offset: Offset,
     end_offset: Offset,

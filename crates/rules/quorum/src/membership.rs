@@ -8,7 +8,7 @@ use crate::log_view::RecoveredLog;
 use crate::voters::VoterSet;
 
 /// The values by record offset, kept so that truncation can revert them. Offset −1 is the bootstrap checkpoint.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(crate) struct Membership {
     static_voters: VoterSet,
     voters: Vec<(Offset, VoterSet)>,

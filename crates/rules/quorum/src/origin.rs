@@ -25,20 +25,53 @@ use crate::quorum::Quorum;
 /// The maximum number of epoch checksums to keep. The oldest are dropped first.
 const MAX_CHECKSUMS: usize = 64;
 /// The top-level error for a peer with an unrelated log. Only peers that send a summary get it.
-const UNRELATED: ErrorCode = ErrorCode::InconsistentTopicId;
+pub(crate) const UNRELATED: ErrorCode = ErrorCode::InconsistentTopicId;
 
 /// The persistent state that describes a replica's log. When it changes, the driver stores it durably before it
 /// executes the outputs of that step.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LogIdentity {
     /// The checksum of the log's first batch, once that is committed.
     pub origin: Option<u64>,
     /// Whether the log contains every record that this replica has acknowledged.
     pub completeness: Completeness,
+    /// This controller has begun to replace its earlier identity as a voter, and its addition is not committed yet.
+    pub is_rejoining: bool,
+}
+
+/// The file with the `LogIdentity`, in the directory of the metadata log.
+pub const LOG_IDENTITY_FILE: &str = "vltava-log-identity";
+
+impl LogIdentity {
+    /// The file's one line: the version 0, the origin in hexadecimal (0 if unknown), `new`, `catching-up` or `complete`,
+    /// and possibly `rejoining`.
+    pub fn to_line(&self) -> String {
+        let completeness = match self.completeness {
+            Completeness::New => "new",
+            Completeness::CatchingUp => "catching-up",
+            Completeness::Complete => "complete",
+        };
+        let rejoining = if self.is_rejoining { " rejoining" } else { "" };
+        format!("0 {:x} {completeness}{rejoining}\n", self.origin.unwrap_or(0))
+    }
+
+    /// Parses the file. Returns `None` if it is corrupt.
+    pub fn from_line(line: &str) -> Option<LogIdentity> {
+        let (origin, state) = line.trim().strip_prefix("0 ")?.split_once(' ')?;
+        let before_rejoining = state.strip_suffix(" rejoining");
+        let completeness = match before_rejoining.unwrap_or(state) {
+            "new" => Completeness::New,
+            "catching-up" => Completeness::CatchingUp,
+            "complete" => Completeness::Complete,
+            _ => return None,
+        };
+        let origin = Some(u64::from_str_radix(origin, 16).ok()?).filter(|&origin| origin != 0);
+        Some(LogIdentity { origin, completeness, is_rejoining: before_rejoining.is_some() })
+    }
 }
 
 /// The origin, end and epoch checksums of the committed part of the log.
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(crate) struct History {
     pub(crate) origin: Option<u64>,
     /// The highest known committed position, including commits before the last restart. It never decreases.
@@ -90,7 +123,14 @@ impl Quorum {
 
     /// The value for `RecoveredLog::identity` at the next start.
     pub fn log_identity(&self) -> LogIdentity {
-        LogIdentity { origin: self.history.origin, completeness: self.eligibility.completeness }
+        // An origin beside an empty log shows a loss, so it is stored only once a power cut cannot empty the log.
+        let origin = self.history.origin.filter(|_| self.log.synced_end_offset() > 0 || !self.must_sync());
+        LogIdentity { origin, completeness: self.eligibility.completeness, is_rejoining: self.is_rejoining }
+    }
+
+    /// The checksum of the log's first batch, if it is known.
+    pub fn origin(&self) -> Option<u64> {
+        self.history.origin
     }
 
     /// A value for `RecoveredLog::committed` at the next start. Storing it needs no fsync.
@@ -140,6 +180,7 @@ impl Quorum {
             Input::Request { request, .. } => self.is_this_cluster(request.cluster_id()),
             _ => true,
         };
+        self.record_verdict(sender, &input);
         let Some(sender) = sender.filter(|_| is_this_cluster) else { return self.step(now, input, out) };
 
         // Either side may detect the mismatch: the peer reports it with the error `UNRELATED`.
@@ -161,7 +202,7 @@ impl Quorum {
         // A replica that may have lost records restricts its votes, and needs the sender's log end and committed
         // position for that. The election timers need the duration of the sender's writes. The sender's voter set
         // serves only to decide its own vote request, so it is kept only while its message is handled.
-        self.record_summary(sender);
+        self.record_summary(sender, input.sender_epoch());
         self.record_write_time(sender);
         self.eligibility.sender_voters = Some(sender.voters.clone());
         self.step(now, input, out);

@@ -15,6 +15,7 @@
 //! role transitions, `leadership.rs` for leader discovery and `persist.rs` for the durability rules. `failover.rs`
 //! shortens the timers after the loss of a leader, and `slow_disks.rs` extends them while writes are slow.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use state_machine::{Machine, Now};
@@ -35,6 +36,7 @@ use crate::random::Random;
 use crate::replica::ReplicaKey;
 use crate::role::{Role, RoleName};
 use crate::slow_disks::WriteTimes;
+use crate::stall::Verdict;
 use crate::state::QuorumState;
 use crate::voters::VoterSet;
 
@@ -42,7 +44,7 @@ use crate::voters::VoterSet;
 const MAX_TRANSITIONS_PER_STEP: usize = 16;
 
 /// The election state, as stored in `quorum-state`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Election {
     pub(crate) epoch: LeaderEpoch,
     pub(crate) leader_id: Option<NodeId>,
@@ -50,7 +52,7 @@ pub(crate) struct Election {
 }
 
 /// A replica of the metadata quorum: voter or observer.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Quorum {
     pub(crate) options: QuorumOptions,
     /// What identifies the committed log, so that a peer with an unrelated log is detected.
@@ -59,6 +61,8 @@ pub struct Quorum {
     pub(crate) eligibility: Eligibility,
     /// The last epoch in which this replica committed records as the only voter, since it started.
     pub(crate) sole_voter_epoch: Option<LeaderEpoch>,
+    /// See `LogIdentity::is_rejoining`.
+    pub(crate) is_rejoining: bool,
     pub(crate) election: Election,
     /// The endpoints of the current leader; empty if they are unknown.
     pub(crate) leader_endpoints: Endpoints,
@@ -82,6 +86,8 @@ pub struct Quorum {
     pub(crate) failover: Option<Failover>,
     /// The durations of the writes in which the driver was blocked.
     pub(crate) write_times: WriteTimes,
+    /// What each voter has answered since this replica last had a leader. It only explains a stall.
+    pub(crate) verdicts: BTreeMap<NodeId, Verdict>,
     /// The number of role transitions. `poll` uses it to detect that the role has changed.
     pub(crate) transitions: u64,
     /// The epoch and the leader of the last `Output::LeaderChanged`.
@@ -136,11 +142,13 @@ impl Quorum {
             log: view,
             installing: None,
             sole_voter_epoch: None,
+            is_rejoining: log.identity.is_some_and(|identity| identity.is_rejoining),
             persisted: stored,
             sync_requested: None,
             shutting_down: false,
             failover: None,
             write_times: WriteTimes::default(),
+            verdicts: BTreeMap::new(),
             transitions: 0,
             announced: (types::NO_EPOCH, None),
             polled_at: now.monotonic,
@@ -149,6 +157,7 @@ impl Quorum {
             options,
         };
 
+        quorum.check_directory_id(log);
         quorum.resume(now, out);
         quorum.poll(now, out);
         quorum
@@ -194,6 +203,11 @@ impl Quorum {
         self.needs_poll = true;
         // A replica that may have lost records has voting restrictions until it has durably caught up with a leader.
         self.complete_if_caught_up();
+        self.end_rejoin_if_committed();
+        // A replica that has taken a new directory id is no longer the voter that began the election.
+        if matches!(self.role, Role::Prospective(_) | Role::Candidate(_)) && !self.starts_elections() {
+            self.become_unattached(now, self.election.epoch, self.election.leader_id, out);
+        }
         for _ in 0..MAX_TRANSITIONS_PER_STEP {
             let before = self.transitions;
             match self.role.name() {
@@ -211,6 +225,9 @@ impl Quorum {
         }
 
         self.polled_at = now.monotonic;
+        if self.has_working_leader() {
+            self.verdicts.clear();
+        }
         // One fsync covers all appends of this step.
         self.request_sync(out);
 
@@ -259,12 +276,12 @@ impl Quorum {
             (RequestKind::FetchSnapshot, Ok(Response::FetchSnapshot(response))) => {
                 self.on_fetch_snapshot_response(now, from, response, out)
             }
-            // A follower sends AddRaftVoter and RemoveRaftVoter only to join the voter set automatically.
+            // A follower sends AddRaftVoter and RemoveRaftVoter only to become a voter itself.
             (RequestKind::AddVoter, Ok(Response::AddVoter(response))) => {
-                self.on_join_response(from, response.error, out)
+                self.on_join_response(from, response.error, response.message, out)
             }
             (RequestKind::RemoveVoter, Ok(Response::RemoveVoter(response))) => {
-                self.on_join_response(from, response.error, out)
+                self.on_join_response(from, response.error, response.message, out)
             }
             (RequestKind::UpdateVoter, Ok(Response::UpdateVoter(response))) => {
                 self.on_update_response(now, from, &response, out)
@@ -272,10 +289,16 @@ impl Quorum {
             // A follower sends UpdateRaftVoter to give the leader its endpoints and its kraft.version range. A leader
             // that does not support the request cannot use these, so the follower stops sending it.
             (RequestKind::UpdateVoter, Err(ErrorCode::UnsupportedVersion)) => self.leader_needs_no_update(),
-            // The leader sends ApiVersions to a replica that it adds or updates, to check its kraft.version range. That
-            // change waits for the result, so the handler gets a failure too.
+            // A follower asks whether its earlier identity still runs, and the leader checks a replica that it adds or
+            // updates. Both wait for the result, so they get a failure too.
+            (RequestKind::ApiVersions, Ok(Response::ApiVersions(response))) if self.role() == RoleName::Follower => {
+                self.on_earlier_identity(now, Ok(response.responder), out)
+            }
+            (RequestKind::ApiVersions, Err(error)) if self.role() == RoleName::Follower => {
+                self.on_earlier_identity(now, Err(error), out)
+            }
             (RequestKind::ApiVersions, Ok(Response::ApiVersions(response))) => {
-                self.on_api_versions(now, from, Ok(response.kraft_version), out)
+                self.on_api_versions(now, from, Ok(response), out)
             }
             (RequestKind::ApiVersions, Err(error)) => self.on_api_versions(now, from, Err(error), out),
             // The voter does not support pre-votes, so this replica becomes a candidate at once.
@@ -392,6 +415,12 @@ impl Quorum {
 
 /// Accessors for the driver.
 impl Quorum {
+    /// This replica's node id and directory id. When the directory id changes (`rejoin.rs`), the driver stores it
+    /// durably before it executes the outputs of that step.
+    pub fn local(&self) -> ReplicaKey {
+        self.options.local
+    }
+
     /// The current epoch.
     pub fn epoch(&self) -> LeaderEpoch {
         self.election.epoch

@@ -1,13 +1,11 @@
 //! Builds a replica's report about itself. Any node gives it, also without a leader, for `vltava quorum describe` and
 //! `vltava quorum repair`.
 
-use types::NodeId;
 use wire::{QuorumReplicaReport, quorum_replica_report as report};
 
 use crate::endpoints::Endpoint;
 use crate::outline::LogOutline;
 use crate::quorum::Quorum;
-use crate::role::Role;
 use crate::voters::Voter;
 
 /// The number of epochs in a report. Logs differ only in their latest ones.
@@ -40,24 +38,12 @@ impl Quorum {
             is_controller: self.options.can_become_voter,
             role: role.into(),
             epoch: self.epoch(),
-            leader_id: self.live_leader().unwrap_or(types::NO_NODE),
-            stall: self.abstention().map(|reason| reason.to_string()).unwrap_or_default().into(),
+            leader_id: self.leader_id().filter(|_| self.has_working_leader()).unwrap_or(types::NO_NODE),
+            stall: self.stall().map(|stall| stall.to_string()).unwrap_or_default().into(),
             endpoints: self.options.endpoints.iter().map(endpoint).collect(),
             voters: self.voters().iter().map(voter).collect(),
             logs: std::iter::once(&own).chain(peers).map(LogOutline::to_wire).collect(),
             ..QuorumReplicaReport::default()
-        }
-    }
-
-    /// The leader, if that is this replica or has responded within the fetch timeout. An observer keeps the id of a
-    /// dead leader until it learns of another.
-    fn live_leader(&self) -> Option<NodeId> {
-        match &self.role {
-            Role::Leader(_) => self.leader_id(),
-            Role::Follower(follower) if follower.has_fetched && self.polled_at < follower.fetch_deadline => {
-                self.leader_id()
-            }
-            _ => None,
         }
     }
 }

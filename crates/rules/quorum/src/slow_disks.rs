@@ -31,7 +31,7 @@ const WRITES_PER_STEP: u32 = 3;
 const HEARTBEATS_PER_FETCH_TIMEOUT: u32 = 4;
 
 /// The durations of blocking writes.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct WriteTimes {
     /// The sum of this replica's writes. Its clock is that far behind the driver's.
     pub(crate) total: Duration,

@@ -16,7 +16,7 @@ pub const QUORUM_STATE_FILE: &str = "quorum-state";
 pub const MAX_QUORUM_STATE_BYTES: usize = 64 * 1024;
 
 /// The content of the file.
-#[derive(Clone, Debug, PartialEq, Eq, Default)]
+#[derive(Clone, Debug, PartialEq, Eq, Default, Hash)]
 pub struct QuorumState {
     /// The replica's current epoch; 0 before the first election.
     pub epoch: LeaderEpoch,

@@ -221,6 +221,8 @@ impl Quorum {
             fetch_deadline: now.after_ms(self.options.fetch_timeout_ms),
             update_deadline: now.after_ms(self.options.update_voter_ms()),
             has_fetched: false,
+            has_caught_up: false,
+            absent_voter: None,
             leader_is_updated: false,
             download: None,
         })

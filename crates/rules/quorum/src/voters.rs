@@ -15,7 +15,7 @@ use crate::replica::ReplicaKey;
 pub const MAX_VOTERS: usize = 1_000;
 
 /// An inclusive range of feature levels.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct VersionRange {
     /// The lowest level.
     pub min: i16,
@@ -39,7 +39,7 @@ impl VersionRange {
 }
 
 /// One voter.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Voter {
     /// Its identity.
     pub key: ReplicaKey,
@@ -50,7 +50,7 @@ pub struct Voter {
 }
 
 /// The voters by node id.
-#[derive(Clone, Debug, PartialEq, Eq, Default)]
+#[derive(Clone, Debug, PartialEq, Eq, Default, Hash)]
 pub struct VoterSet(BTreeMap<NodeId, Voter>);
 
 /// `controller.quorum.voters` or a Voters record cannot be used.

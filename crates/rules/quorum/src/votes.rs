@@ -8,7 +8,7 @@ use crate::replica::ReplicaKey;
 use crate::voters::VoterSet;
 
 /// The votes of one round, recorded once per voter.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(crate) struct Votes {
     voters: BTreeMap<NodeId, ReplicaKey>,
     granted: BTreeSet<NodeId>,

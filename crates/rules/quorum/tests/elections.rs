@@ -522,16 +522,23 @@ fn voter_that_lost_its_log() -> Script {
 #[test]
 fn voter_that_lost_its_log_rejects_a_candidate_without_records() {
     for pre_vote in [true, false] {
-        let is_granted = |log| {
-            let mut script = voter_that_lost_its_log();
-            let mut fresh = Script::fresh(&[1, 2, 3]);
-            script.lines();
-            fresh.lines();
-            // A voter of a new cluster grants every such vote.
-            script.vote(2, 2, log, pre_vote) == fresh.vote(2, 2, log, pre_vote)
+        let is_granted = |mut script: Script, (last_epoch, end_offset)| {
+            // A static quorum's request names no directory id.
+            let voter = Some(quorum::ReplicaKey::without_directory(1));
+            let request = quorum::message::VoteRequest {
+                cluster_id: None,
+                voter,
+                candidate: key(2),
+                epoch: 2,
+                last_epoch,
+                end_offset,
+                pre_vote,
+            };
+            script.request(Request::Vote(request)).iter().any(|line| line.starts_with("respond vote granted"))
         };
-        assert!(!is_granted((0, 0)), "a voter with a new disk would start a second log");
-        assert!(is_granted((1, 10)));
+        assert!(is_granted(Script::fresh(&[1, 2, 3]), (0, 0)));
+        assert!(!is_granted(voter_that_lost_its_log(), (0, 0)), "a voter with a new disk would start a second log");
+        assert!(is_granted(voter_that_lost_its_log(), (1, 10)));
     }
 }
 

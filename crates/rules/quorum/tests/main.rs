@@ -2,6 +2,7 @@
 
 mod elections;
 mod membership;
+mod rejoin;
 mod replication;
 mod script;
 mod simulation;

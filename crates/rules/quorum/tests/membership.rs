@@ -12,20 +12,20 @@ use types::{ErrorCode, NodeId, Offset};
 
 use crate::script::{LISTENER, Script, batch, endpoints, fetch, fetched, hint, key, options};
 
-fn voter(id: NodeId) -> Voter {
+pub fn voter(id: NodeId) -> Voter {
     Voter { key: key(id), endpoints: endpoints(id), kraft_version: VersionRange::SUPPORTED }
 }
 
-fn voters(ids: &[NodeId]) -> VoterSet {
+pub fn voters(ids: &[NodeId]) -> VoterSet {
     VoterSet::new(ids.iter().map(|&id| voter(id))).expect("valid")
 }
 
-fn dynamic_options() -> QuorumOptions {
+pub fn dynamic_options() -> QuorumOptions {
     QuorumOptions::new(crate::script::CLUSTER, key(1), LISTENER, endpoints(1))
 }
 
 /// A formatted directory with kraft.version 1 and the voters in the bootstrap checkpoint.
-fn formatted(ids: &[NodeId]) -> RecoveredLog {
+pub fn formatted(ids: &[NodeId]) -> RecoveredLog {
     RecoveredLog { kraft_versions: vec![(-1, 1)], voters: vec![(-1, voters(ids))], ..RecoveredLog::default() }
 }
 
@@ -53,13 +53,48 @@ fn remove(id: NodeId) -> Request {
 }
 
 fn supports(min: i16, max: i16) -> Result<Response, ErrorCode> {
-    Ok(Response::ApiVersions(ApiVersionsResponse { kraft_version: Some(VersionRange { min, max }) }))
+    Ok(Response::ApiVersions(ApiVersionsResponse { kraft_version: Some(VersionRange { min, max }), responder: None }))
 }
 
 fn fetch_from(script: &mut Script, id: NodeId, offset: Offset) -> Vec<String> {
     let mut request = fetch(id, script.quorum.epoch(), offset, script.quorum.epoch());
     request.max_wait_ms = 0;
     script.request(Request::Fetch(request))
+}
+
+#[test]
+fn voter_is_not_added_if_another_node_answers_at_its_address() {
+    let mut script = leader();
+    script.request(add(2, true));
+    let versions = ApiVersionsResponse { kraft_version: Some(VersionRange::SUPPORTED), responder: Some(key(1)) };
+    let lines = script.respond(2, Ok(Response::ApiVersions(versions)));
+    assert_eq!(lines, [format!("respond add-voter {}", ErrorCode::InvalidRequest)]);
+    assert_eq!(script.quorum.voters().len(), 1);
+}
+
+#[test]
+fn leader_that_has_removed_itself_resigns_without_the_last_voter() {
+    let mut script = leader();
+    script.request(add(2, true));
+    script.respond(2, supports(0, 1));
+    script.synced(4);
+    fetch_from(&mut script, 2, 4);
+    script.request(remove(1));
+    assert_eq!(script.quorum.voters().ids().collect::<Vec<_>>(), [2]);
+    script.pass(3_100);
+    assert_eq!(script.quorum.role(), RoleName::Resigned);
+}
+
+/// The candidate's voters include node 1, which has not fetched its own addition yet.
+#[test]
+fn observer_grants_a_pre_vote_once_its_leader_is_silent() {
+    let mut script = Script::start(dynamic_options(), None, &formatted(&[2, 3, 4]));
+    script.begin(2, 1);
+    keep_fetching(&mut script, 500);
+    let is_granted = |script: &mut Script| script.vote(3, 1, (1, 10), true).join(",").contains("vote granted");
+    assert!(!is_granted(&mut script));
+    script.pass(2_100);
+    assert!(is_granted(&mut script));
 }
 
 #[test]
@@ -327,29 +362,6 @@ fn replica_starts_no_election_as_another_directory_of_its_node() {
     assert!(!lines.iter().any(|line| line.starts_with("send pre-vote")), "{lines:?}");
 }
 
-/// The quorum may have gained other voters and committed more records since node 1 was removed.
-#[test]
-fn voter_that_has_lost_its_log_rejects_a_removed_voter() {
-    let removed = Script::start(dynamic_options(), None, &log_with_own_removal());
-    let summary = removed.quorum.log_summary();
-    let mut options = QuorumOptions::new(crate::script::CLUSTER, key(2), LISTENER, endpoints(2));
-    options.has_lost_log = true;
-    let mut emptied = Script::start(options, None, &formatted(&[1, 2]));
-
-    let request = Request::Vote(quorum::message::VoteRequest {
-        cluster_id: None,
-        voter: Some(key(2)),
-        candidate: key(1),
-        epoch: 2,
-        last_epoch: 1,
-        end_offset: 5,
-        pre_vote: false,
-    });
-    let input = Input::Request { ticket: 1, listener: LISTENER.into(), request };
-    emptied.quorum.step_from(state_machine::Now::at_ms(0), Some(&summary), input, &mut Vec::new());
-    assert_eq!((emptied.quorum.epoch(), emptied.quorum.voted_id()), (2, None));
-}
-
 /// It would not follow that leader, because it takes any other leader for one of another quorum.
 #[test]
 fn sole_voter_that_has_committed_grants_no_vote() {
@@ -393,7 +405,7 @@ fn static_voter_sends_update_voter_once_per_leader() {
 }
 
 /// Completes one fetch from leader 2 every 500 ms.
-fn keep_fetching(script: &mut Script, ms: u64) -> Vec<String> {
+pub fn keep_fetching(script: &mut Script, ms: u64) -> Vec<String> {
     let mut lines = Vec::new();
     for _ in 0..ms / 500 {
         lines.extend(script.pass(500));

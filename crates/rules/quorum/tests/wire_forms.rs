@@ -210,9 +210,14 @@ fn feature_range_is_read() {
         ..Default::default()
     };
     let read = ApiVersionsResponse::from_wire(&response);
-    assert_eq!(read, Ok(ApiVersionsResponse { kraft_version: Some(VersionRange { min: 0, max: 1 }) }));
+    assert_eq!(read, Ok(ApiVersionsResponse { kraft_version: Some(VersionRange { min: 0, max: 1 }), responder: None }));
     let none = ApiVersionsResponse::from_wire(&wire::ApiVersionsResponse::default());
-    assert_eq!(none, Ok(ApiVersionsResponse { kraft_version: None }));
+    assert_eq!(none, Ok(ApiVersionsResponse { kraft_version: None, responder: None }));
+
+    let mut response = response;
+    let responder = key(7);
+    ApiVersionsResponse::set_responder(&mut response, responder);
+    assert_eq!(ApiVersionsResponse::from_wire(&response).map(|read| read.responder), Ok(Some(responder)));
 }
 
 #[test]

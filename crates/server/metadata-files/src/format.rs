@@ -14,7 +14,9 @@ use metadata::MetadataVersion;
 use metadata::controller::Bootstrap;
 use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
 use metadata::image::feature_record;
-use quorum::{ControlRecord, Endpoints, ReplicaKey, SnapshotId, VersionRange, Voter, VoterSet};
+use quorum::{
+    ControlRecord, Endpoints, LOG_IDENTITY_FILE, LogIdentity, ReplicaKey, SnapshotId, VersionRange, Voter, VoterSet,
+};
 use runtime::{Clock, Disk};
 use storage::{DirectoryError, LogDirectory};
 use types::{CLUSTER_METADATA, Str, TimestampMs, Uuid};
@@ -139,6 +141,9 @@ impl Format {
             // failure.
             if purpose != DirectoryUse::Data {
                 write_bootstrap(disk, &path, &bootstrap, voters.as_ref(), clock.now_ms())?;
+            }
+            if purpose == DirectoryUse::Metadata && settings.is_controller() && settings.quorum_voters().len() != 1 {
+                mark_log_as_new(disk, &path)?;
             }
             // Both write `meta.properties`. A voter's directory must have the id from the voter set, and any other gets
             // a random one.
@@ -318,6 +323,20 @@ pub fn directories(settings: &Settings) -> Vec<PathBuf> {
         }
     }
     paths
+}
+
+/// Shows that this directory id has never had a metadata log. A controller that finds neither this nor initial voters
+/// beside an empty log takes a new id.
+fn mark_log_as_new(disk: &Disk, directory: &Path) -> Result<(), DirectoryError> {
+    let log = directory.join(format!("{CLUSTER_METADATA}-0"));
+    let path = log.join(LOG_IDENTITY_FILE);
+    // A directory that has lost only its `meta.properties` keeps what is known about its log.
+    if disk.exists(&log) {
+        return Ok(());
+    }
+    let content = LogIdentity::default().to_line();
+    let written = disk.create_dir_all_durably(&log).and_then(|()| disk.write_durably(&path, content.as_bytes()));
+    written.map_err(|error| DirectoryError::Io { operation: "write", path, source: Arc::new(error) })
 }
 
 /// Writes `bootstrap.checkpoint` and, if there are initial voters, the snapshot at offset 0 that lists them.

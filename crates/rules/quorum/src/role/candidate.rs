@@ -8,7 +8,6 @@ use std::time::Duration;
 use state_machine::Now;
 use types::ErrorCode;
 
-use crate::eligibility::Completeness;
 use crate::io::Output;
 use crate::message::{Response, VoteRequest, VoteResponse};
 use crate::quorum::Quorum;
@@ -17,7 +16,7 @@ use crate::role::Role;
 use crate::votes::Votes;
 
 /// The state of a candidate.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Candidate {
     pub(crate) votes: Votes,
     /// When the candidate becomes prospective again.
@@ -77,6 +76,10 @@ impl Quorum {
             self.become_unattached(now, request.epoch, None, out);
         }
 
+        // This can change the directory id, so it precedes the comparison.
+        if request.end_offset > 0 && self.is_listed_with_directory() {
+            self.learn_of_records();
+        }
         if !self.is_addressed_to_local(&request.voter) {
             return respond(self, ErrorCode::InvalidVoterKey, false);
         }
@@ -90,11 +93,8 @@ impl Quorum {
         // A pre-vote binds nothing, and a repeated vote is already persisted.
         if granted && !request.pre_vote && self.election.voted.is_none() {
             self.vote_for(now, request.candidate, out);
-            // A replica that starts with an empty log is `New`: it cannot tell a new cluster from a lost disk. A vote
-            // for an empty log makes this the cluster's first election, so no record is lost. `leave_new` changes only
-            // the state `New`.
             if request.end_offset == 0 {
-                self.eligibility.leave_new(Completeness::Complete);
+                self.eligibility.voted_for_empty_log();
             }
         }
 

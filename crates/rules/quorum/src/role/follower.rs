@@ -11,29 +11,33 @@ use types::{ErrorCode, NodeId, Offset};
 
 use crate::batches::Batches;
 use crate::checkpoint::SnapshotId;
-use crate::eligibility::Completeness;
 use crate::endpoints::Destination;
 use crate::io::{Alarm, Output};
 use crate::leadership::{Handling, LeaderReport};
 use crate::log_view::{EpochEnd, SnapshotInfo};
 use crate::message::{
-    AddVoterRequest, BeginQuorumEpochRequest, BeginQuorumEpochResponse, FetchResponse, FetchSnapshotRequest,
-    FetchSnapshotResponse, FetchedRecords, RemoveVoterRequest, Request, Response, SnapshotBytes, UpdateVoterRequest,
-    UpdateVoterResponse,
+    BeginQuorumEpochRequest, BeginQuorumEpochResponse, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse,
+    FetchedRecords, Request, Response, SnapshotBytes, UpdateVoterRequest, UpdateVoterResponse,
 };
 use crate::quorum::Quorum;
+use crate::replica::ReplicaKey;
 use crate::role::Role;
 use crate::voters::VoterSet;
 
 /// The state of a follower.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Follower {
     /// When the fetch timeout of a voter expires.
     pub(crate) fetch_deadline: Duration,
     /// When the follower next checks its own entry in the voter set.
     pub(crate) update_deadline: Duration,
-    /// Whether a fetch from this leader has succeeded. If so, the follower grants no pre-votes. A failover clears it.
+    /// Whether a fetch from this leader has succeeded within the fetch timeout. If so, the follower grants no
+    /// pre-votes. A failover clears it.
     pub(crate) has_fetched: bool,
+    /// Whether the log has reached this leader's high watermark.
+    pub(crate) has_caught_up: bool,
+    /// The earlier identity of this node, once it was found not to run (`rejoin.rs`).
+    pub(crate) absent_voter: Option<ReplicaKey>,
     /// Whether the leader knows this replica's listeners and versions. Used only with kraft.version 0.
     pub(crate) leader_is_updated: bool,
     /// The snapshot download in progress, if any. The follower does not fetch records during a download.
@@ -41,7 +45,7 @@ pub(crate) struct Follower {
 }
 
 /// A snapshot download in progress.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct Download {
     pub(crate) id: SnapshotId,
     /// The number of bytes received.
@@ -51,23 +55,27 @@ pub(crate) struct Download {
 impl Quorum {
     /// Runs the follower's timers, and sends its next request.
     pub(crate) fn poll_follower(&mut self, now: Now, out: &mut Vec<Output>) {
-        let Role::Follower(follower) = &self.role else { return };
+        let Role::Follower(follower) = &mut self.role else { return };
+        // An observer stays in this role, and may be a voter in a candidate's log.
+        let has_timed_out = follower.fetch_deadline <= now.monotonic;
+        follower.has_fetched &= !has_timed_out;
+        let is_update_due = follower.update_deadline <= now.monotonic;
         if self.shutting_down {
             return;
         }
         let is_voter = self.is_voter();
         // No election starts while a downloaded snapshot is replacing the log.
-        if self.starts_elections() && follower.fetch_deadline <= now.monotonic && self.installing.is_none() {
+        if self.starts_elections() && has_timed_out && self.installing.is_none() {
             self.become_prospective(now, out);
             return;
         }
-        if follower.update_deadline <= now.monotonic {
+        if is_update_due {
             self.poll_membership(now, is_voter, out);
         }
         self.fetch_from_leader(now, out);
     }
 
-    /// Periodically sends UpdateRaftVoter if this voter's entry is out of date, or auto-joins the voter set.
+    /// Periodically sends UpdateRaftVoter if this voter's entry is out of date, or requests to become a voter.
     fn poll_membership(&mut self, now: Now, is_voter: bool, out: &mut Vec<Output>) {
         let Role::Follower(follower) = &self.role else { return };
         // The voter set is dynamic with kraft.version 1, which stores it in the log. With 0 the log cannot show what
@@ -78,21 +86,14 @@ impl Quorum {
         let local = self.options.local_voter();
         let request = if is_voter {
             let needed = if dynamic { voters.needs_update(&local) } else { !is_updated };
-            needed.then(|| self.update_request())
-        } else if dynamic && self.options.auto_join && self.options.can_become_voter && !self.rejects_leader() {
-            // `rejects_leader` is true for a leader whose log is unrelated to the local one.
-            Some(self.join_request())
+            self.leader_destination().filter(|_| needed).map(|leader| (leader, self.update_request()))
         } else {
-            None
+            self.join_request()
         };
 
-        // `send` returns false while the leader has a request in flight or is in its retry backoff.
+        // `send` returns false while the peer has a request in flight or is in its retry backoff.
         // If a needed request could not be sent, the deadline stays expired, so the next poll tries again.
-        let is_done = match (request, self.leader_destination()) {
-            (Some(request), Some(leader)) => self.send(now, leader, |_| request, out),
-            (Some(_), None) => false,
-            (None, _) => true,
-        };
+        let is_done = request.is_none_or(|(to, request)| self.send(now, to, |_| request, out));
 
         let next = now.after_ms(self.options.update_voter_ms());
         if let Role::Follower(follower) = &mut self.role
@@ -112,24 +113,7 @@ impl Quorum {
         })
     }
 
-    /// Builds the auto-join request. A voter with the same node id and an old directory id is removed first.
-    fn join_request(&self) -> Request {
-        let cluster_id = Some(self.options.cluster_id.clone());
-        match self.membership.voters().get(self.options.local.id) {
-            Some(earlier) => Request::RemoveVoter(RemoveVoterRequest { cluster_id, voter: earlier.key }),
-            // The joining replica sends no fetch until it has the response, and the commit may need its fetch. So it
-            // requests the response after the append.
-            None => Request::AddVoter(AddVoterRequest {
-                cluster_id,
-                voter: self.options.local,
-                endpoints: self.options.endpoints.clone(),
-                ack_when_committed: false,
-                timeout_ms: self.options.request_timeout_ms.clamp(0, i64::from(i32::MAX)) as i32,
-            }),
-        }
-    }
-
-    fn leader_destination(&self) -> Option<Destination> {
+    pub(crate) fn leader_destination(&self) -> Option<Destination> {
         let leader_id = self.election.leader_id?;
         self.leader_endpoints.of(&self.options.listener).map(|endpoint| Destination::at(leader_id, endpoint))
     }
@@ -228,7 +212,7 @@ impl Quorum {
         } else if let Some(id) = response.snapshot {
             self.begin_download(id, out)
         } else {
-            self.apply_records(response.records, response.high_watermark, out)
+            self.apply_records(now, response.records, response.high_watermark, out)
         };
 
         if made_progress {
@@ -269,10 +253,12 @@ impl Quorum {
     /// Returns false if the records do not continue the log.
     fn apply_records(
         &mut self,
+        now: Now,
         records: FetchedRecords,
         high_watermark: Option<Offset>,
         out: &mut Vec<Output>,
     ) -> bool {
+        let voters_offset = self.membership.voters_offset();
         // A response without batches can still advance the high watermark.
         if let FetchedRecords::Received(batches) = records
             && let Some(end_offset) = batches.end_offset()
@@ -285,22 +271,33 @@ impl Quorum {
         }
 
         if let Some(high_watermark) = high_watermark {
-            // Once the log is durable up to here, a replica that may have lost records is free of its voting
-            // restrictions.
             if self.log.end_offset() >= high_watermark {
+                // Once the log is durable up to here, a replica that may have lost records is free of its voting
+                // restrictions.
                 self.eligibility.caught_up_at = Some(high_watermark);
+                self.note_caught_up(now);
             }
             // The leader's high watermark can be ahead of the records that this replica has.
             self.commit(high_watermark.min(self.log.end_offset()), out);
         }
+        if self.membership.voters_offset() != voters_offset {
+            self.continue_joining(now);
+        }
         true
+    }
+
+    fn note_caught_up(&mut self, now: Now) {
+        if let Role::Follower(follower) = &mut self.role
+            && !follower.has_caught_up
+        {
+            follower.has_caught_up = true;
+            self.continue_joining(now);
+        }
     }
 
     /// Records the batches in the view of the log, applies their control records, and has the driver append them.
     fn append_fetched(&mut self, batches: Batches, end_offset: Offset, out: &mut Vec<Output>) {
-        // A replica that started with an empty log learns here that the cluster is not new. It may have lost records,
-        // so its votes are restricted until it has caught up.
-        self.eligibility.leave_new(Completeness::CatchingUp);
+        self.learn_of_records();
         for batch in &batches.batches {
             self.log.append(batch.epoch, batch.last_offset + 1);
             for (offset, record) in (batch.base_offset..=batch.last_offset).zip(&batch.control) {
@@ -322,8 +319,7 @@ impl Quorum {
         }
         if let Role::Follower(follower) = &mut self.role {
             follower.download = Some(Download { id, position: 0 });
-            // As in `append_fetched`, a replica that started with an empty log learns that the cluster is not new.
-            self.eligibility.leave_new(Completeness::CatchingUp);
+            self.learn_of_records();
             out.push(Output::BeginSnapshot(id));
         }
         true
@@ -459,18 +455,6 @@ impl Quorum {
             follower.leader_is_updated = true;
         }
         true
-    }
-
-    /// Handles an AddRaftVoter or RemoveRaftVoter response during auto-join. The next membership check verifies the
-    /// result.
-    /// Returns false to start the retry backoff.
-    pub(crate) fn on_join_response(&self, from: NodeId, error: ErrorCode, out: &mut Vec<Output>) -> bool {
-        match error {
-            // The errors here mean that another change is in progress, or that this one has already been made.
-            ErrorCode::None | ErrorCode::RequestTimedOut | ErrorCode::DuplicateVoter | ErrorCode::VoterNotFound => true,
-            ErrorCode::NotLeaderOrFollower | ErrorCode::BrokerNotAvailable => false,
-            error => self.unexpected(from, error, out),
-        }
     }
 
     /// Handles BeginQuorumEpoch. `request.voter` is the node id and directory id of the intended recipient. If they are

@@ -44,7 +44,7 @@ impl fmt::Display for RoleName {
 }
 
 /// A role and its state.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Role {
     Unattached(Unattached),
     Prospective(Prospective),

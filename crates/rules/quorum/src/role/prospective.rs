@@ -18,7 +18,7 @@ use crate::role::Role;
 use crate::votes::Votes;
 
 /// The state of a prospective replica.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Prospective {
     pub(crate) votes: Votes,
     /// When the pre-vote round times out.

@@ -19,7 +19,7 @@ use crate::replica::ReplicaKey;
 use crate::role::Role;
 
 /// The state of a resigned leader.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Resigned {
     /// When the replica becomes unattached in the next epoch.
     pub(crate) election_deadline: Duration,

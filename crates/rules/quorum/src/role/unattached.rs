@@ -15,7 +15,7 @@ use crate::quorum::Quorum;
 use crate::role::Role;
 
 /// The state of an unattached replica.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Unattached {
     /// When the replica becomes prospective; `None` if it starts no elections.
     pub(crate) election_deadline: Option<Duration>,

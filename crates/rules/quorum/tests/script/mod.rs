@@ -55,6 +55,9 @@ pub struct Script {
 impl Script {
     pub fn start(options: QuorumOptions, stored: Option<QuorumState>, log: &RecoveredLog) -> Script {
         let mut out = Vec::new();
+        // Without this file, which formatting writes, an empty log would count as lost.
+        let identity = log.identity.or((log.end_offset == 0).then(quorum::LogIdentity::default));
+        let log = &RecoveredLog { identity, ..log.clone() };
         let quorum = Quorum::start(options, stored.clone(), log, Now::at_ms(0), &mut out);
         let mut script = Script { quorum, now_ms: 0, stored, last_sent: BTreeMap::new(), ticket: 0, lines: Vec::new() };
         script.record_outputs(out);

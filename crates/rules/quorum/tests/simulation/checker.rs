@@ -1,6 +1,7 @@
 //! Checks the named invariants during a simulation run.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use quorum::message::{LeaderHint, Request, Response};
 use quorum::{Alarm, Output, QuorumState, VoterSet};
@@ -9,23 +10,26 @@ use types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 use crate::simulation::disk::{Batch, Disk};
 
 /// The history of the whole cluster.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Checker {
-    leaders: BTreeMap<LeaderEpoch, NodeId>,
+    pub leaders: BTreeMap<LeaderEpoch, NodeId>,
     /// The start offset of each epoch.
     epoch_starts: BTreeMap<LeaderEpoch, Offset>,
     votes: BTreeMap<(NodeId, LeaderEpoch), NodeId>,
     epochs: BTreeMap<NodeId, LeaderEpoch>,
     /// All committed batches, in order.
-    committed: Vec<Batch>,
+    pub committed: Vec<Batch>,
     /// Every batch ever written, by offset and epoch, with the epoch of the previous batch.
     written: BTreeMap<(Offset, LeaderEpoch), (Batch, LeaderEpoch)>,
     /// The high watermark that each node has reported since it started.
     reported: BTreeMap<NodeId, Offset>,
-    lost_disks: Vec<NodeId>,
+    /// A leader may still count what such a disk has acknowledged.
+    lost_disks: Vec<(NodeId, Arc<Disk>)>,
     pub commits: u64,
     /// Set if a node has or had an unrelated log, so that `UnrelatedLog` alarms are expected.
     pub expects_unrelated_logs: bool,
+    /// Set if a request may reach another node than it is meant for.
+    pub expects_wrong_addresses: bool,
 }
 
 impl Checker {
@@ -43,10 +47,24 @@ impl Checker {
     }
 
     /// Clears the epoch and votes of a node that has lost its disk.
-    pub fn lost_disk(&mut self, node: NodeId) {
+    pub fn lost_disk(&mut self, node: NodeId, disk: Disk) {
         self.epochs.remove(&node);
-        self.lost_disks.push(node);
+        self.lost_disks.push((node, Arc::new(disk)));
         self.votes.retain(|(voter, _), _| *voter != node);
+    }
+
+    /// The number of committed batches that a disk has.
+    pub fn committed_on(&self, disk: &Disk) -> usize {
+        self.committed.iter().zip(&disk.log).take_while(|(committed, stored)| committed == stored).count()
+    }
+
+    /// Forgets what only lost disks had, before a repair continues the log of `disk` in `epoch`.
+    pub fn repaired(&mut self, node: NodeId, epoch: LeaderEpoch, disk: &Disk) {
+        self.committed.truncate(self.committed_on(disk));
+        self.leaders.retain(|led, _| *led < epoch);
+        self.leaders.insert(epoch, node);
+        self.epoch_starts.retain(|led, _| *led < epoch);
+        self.written.retain(|(_, led), _| *led < epoch);
     }
 
     pub fn persisted(&mut self, node: NodeId, before: Option<&QuorumState>, state: &QuorumState) {
@@ -85,7 +103,7 @@ impl Checker {
         let previous_start = self.epoch_starts.insert(epoch, start);
         assert_eq!(previous_start, None, "R1: node {node} leads epoch {epoch} a second time");
         let prefix = disk.log.get(..self.committed.len());
-        assert_eq!(prefix, Some(&self.committed[..]), "R5 LeaderCompleteness: node {node} in epoch {epoch}");
+        assert!(prefix == Some(&self.committed[..]), "R5 LeaderCompleteness: node {node} in epoch {epoch}");
     }
 
     /// Checks log matching after an append: the same offset and epoch imply the same content and history.
@@ -114,21 +132,21 @@ impl Checker {
     }
 
     /// Checks a high watermark that a node reports.
-    pub fn committed(
+    pub fn committed<'a>(
         &mut self,
         node: NodeId,
         high_watermark: Offset,
         leads: Option<(LeaderEpoch, &VoterSet)>,
-        disks: &BTreeMap<NodeId, Disk>,
+        disk_of: impl Fn(NodeId) -> &'a Disk,
     ) {
         self.commits += 1;
         let reported = self.reported.insert(node, high_watermark).unwrap_or(0);
         assert!(high_watermark >= reported, "R7 HWMonotonic: node {node} went from {reported} to {high_watermark}");
-        let log = &disks[&node].log;
+        let log = &disk_of(node).log;
         if let Some((epoch, voters)) = leads {
             let start = self.epoch_starts[&epoch];
             assert!(high_watermark > start, "R8 NoCommitBeforeOwnEpoch: node {node}, epoch {epoch}");
-            self.check_durable(high_watermark, log, voters, disks);
+            self.check_durable(high_watermark, log, voters, disk_of);
             let known = self.committed.len();
             let new_batches = log.iter().skip(known).take_while(|batch| batch.end_offset() <= high_watermark);
             self.committed.extend(new_batches.cloned());
@@ -141,13 +159,21 @@ impl Checker {
         assert!(same, "R6 CommittedNeverChanged, R12 ListenerSeesCommittedInOrder: node {node} up to {high_watermark}");
     }
 
-    fn check_durable(&self, high_watermark: Offset, log: &[Batch], voters: &VoterSet, disks: &BTreeMap<NodeId, Disk>) {
+    fn check_durable<'a>(
+        &self,
+        high_watermark: Offset,
+        log: &[Batch],
+        voters: &VoterSet,
+        disk_of: impl Fn(NodeId) -> &'a Disk,
+    ) {
         let count = log.partition_point(|batch| batch.end_offset() <= high_watermark);
         let last = count.checked_sub(1).and_then(|index| log.get(index));
-        let is_durable_on = |id: &NodeId| {
-            let disk = &disks[id];
+        let has_records = |disk: &Disk| {
             // By R4, a match of the last batch implies a match of all earlier ones.
             disk.synced_end >= high_watermark && count.checked_sub(1).and_then(|index| disk.log.get(index)) == last
+        };
+        let is_durable_on = |id: &NodeId| {
+            has_records(disk_of(*id)) || self.lost_disks.iter().any(|(node, disk)| node == id && has_records(disk))
         };
         let durable = voters.ids().filter(is_durable_on).count();
         assert!(durable > voters.len() / 2, "R7: {high_watermark} is durable at {durable} of {} voters", voters.len());
@@ -155,7 +181,9 @@ impl Checker {
 
     /// R9: consecutive voter sets differ by at most one voter.
     pub fn voters_changed(&self, before: &VoterSet, after: &VoterSet) {
-        assert!(before.overlaps(after), "R9 OneVoterChangeAtATime: {before:?} to {after:?}");
+        // The upgrade to kraft.version 1 only adds the directory ids.
+        let is_upgrade = before.iter().all(|voter| voter.key.directory_id.is_none()) && before.ids().eq(after.ids());
+        assert!(is_upgrade || before.overlaps(after), "R9 OneVoterChangeAtATime: {before:?} to {after:?}");
     }
 
     /// R13 NoOutputFatalToJvm: no message may be fatal to an Apache Kafka node.
@@ -179,11 +207,12 @@ impl Checker {
                 assert!(!begin.endpoints.is_empty(), "R13: node {node} sends BeginQuorumEpoch without endpoints");
                 assert_eq!(begin.leader_id, node, "R13: node {node} announces another node as leader");
             }
-            Output::Alarm(Alarm::QuorumLost(_)) => {}
+            Output::Alarm(Alarm::QuorumLost(_) | Alarm::CannotJoin(_)) => {}
             Output::Alarm(Alarm::UnrelatedLog { .. }) if self.expects_unrelated_logs => {}
             // The node has lost its disk, so it does not know that it was the leader.
             Output::Alarm(Alarm::InconsistentLeader { named, .. })
-                if *named == node && self.lost_disks.contains(&node) => {}
+                if *named == node && self.lost_disks.iter().any(|(lost, _)| *lost == node) => {}
+            Output::Alarm(Alarm::UnexpectedResponse { .. }) if self.expects_wrong_addresses => {}
             Output::Alarm(alarm) => panic!("unexpected alarm at node {node}: {alarm}"),
             _ => {}
         }

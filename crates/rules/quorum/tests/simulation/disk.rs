@@ -2,11 +2,15 @@
 
 use bytes::Bytes;
 use quorum::{
-    BatchInfo, Batches, ControlRecord, EpochEnd, EpochStart, LogIdentity, QuorumState, RecoveredLog, VoterSet,
+    BatchInfo, Batches, ControlRecord, EpochEnd, EpochStart, LogIdentity, Quorum, QuorumState, RecoveredLog,
+    SnapshotId, SnapshotInfo, VoterSet,
 };
-use types::{LeaderEpoch, Offset};
+use types::{LeaderEpoch, Offset, Uuid};
 
 use crate::simulation::random::Random;
+
+/// The size of every snapshot. It is downloaded one byte at a time.
+pub const SNAPSHOT_BYTES: i64 = 2;
 
 /// One batch of the log: control records, or the numbers of client records.
 #[derive(Clone, Debug, PartialEq)]
@@ -27,11 +31,15 @@ impl Batch {
 
 #[derive(Clone, Default)]
 pub struct Disk {
+    /// The directory id; `None` stands for the one that the node has had from the start.
+    pub directory: Option<Uuid>,
     pub state: Option<QuorumState>,
     pub identity: Option<LogIdentity>,
     /// Written without an fsync.
     pub committed: Option<EpochEnd>,
+    /// The whole history, for the checker. The node sees only what follows the snapshot.
     pub log: Vec<Batch>,
+    pub snapshot: Option<SnapshotId>,
     pub synced_end: Offset,
     /// Counts truncations and power failures, which invalidate an fsync in progress.
     pub truncations: u64,
@@ -40,6 +48,35 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// A disk as formatting leaves it, with the initial voters if the node is one of them.
+    pub fn formatted(bootstrap: Option<VoterSet>) -> Disk {
+        Disk { identity: bootstrap.is_none().then(LogIdentity::default), bootstrap, ..Disk::default() }
+    }
+
+    /// Stores what the driver stores before it executes the outputs of a step.
+    pub fn store_identity(&mut self, quorum: &Quorum) {
+        self.directory = quorum.local().directory_id;
+        self.identity = Some(quorum.log_identity());
+    }
+
+    pub fn end(&self) -> EpochEnd {
+        EpochEnd { epoch: self.log.last().map_or(0, |batch| batch.epoch), end_offset: self.end_offset() }
+    }
+
+    /// The log start offset.
+    pub fn start_offset(&self) -> Offset {
+        self.snapshot.map_or(0, |id| id.end_offset)
+    }
+
+    /// Replaces the log with a snapshot of these batches.
+    pub fn install(&mut self, id: SnapshotId, batches: &[Batch]) {
+        self.log = batches.iter().filter(|batch| batch.end_offset() <= id.end_offset).cloned().collect();
+        assert_eq!(self.end(), EpochEnd { epoch: id.epoch, end_offset: id.end_offset }, "a snapshot is committed");
+        self.snapshot = Some(id);
+        self.synced_end = id.end_offset;
+        self.truncations += 1;
+    }
+
     pub fn end_offset(&self) -> Offset {
         self.log.last().map_or(0, Batch::end_offset)
     }
@@ -71,7 +108,10 @@ impl Disk {
             self.synced_end = self.end_offset();
         }
 
+        let start_offset = self.start_offset();
         let mut recovered = RecoveredLog {
+            start_offset,
+            snapshots: Vec::from_iter(self.snapshot.map(|id| SnapshotInfo { id, size_bytes: SNAPSHOT_BYTES })),
             end_offset: self.end_offset(),
             synced_end_offset: self.synced_end,
             ..RecoveredLog::default()
@@ -84,7 +124,8 @@ impl Disk {
         }
 
         for batch in &self.log {
-            if recovered.epochs.last().is_none_or(|last| last.epoch < batch.epoch) {
+            let is_new_epoch = recovered.epochs.last().is_none_or(|last| last.epoch < batch.epoch);
+            if is_new_epoch && batch.base_offset >= start_offset {
                 recovered.epochs.push(EpochStart { epoch: batch.epoch, start_offset: batch.base_offset });
             }
             for (offset, record) in (batch.base_offset..).zip(&batch.control) {
@@ -95,16 +136,30 @@ impl Disk {
                 }
             }
         }
+        if start_offset > 0 {
+            fold_into_snapshot(&mut recovered.kraft_versions, start_offset);
+            fold_into_snapshot(&mut recovered.voters, start_offset);
+        }
         recovered
     }
 
     pub fn checksum(&self, offset: Offset) -> Option<u64> {
-        self.log.iter().find(|batch| batch.base_offset == offset).map(|batch| batch.written_at + 1)
+        let batch = self.log.iter().find(|batch| batch.base_offset == offset && offset >= self.start_offset())?;
+        matches!(batch.control.first(), Some(ControlRecord::LeaderChange(_))).then_some(batch.written_at + 1)
     }
 
     /// Reads up to `batches` whole batches, starting at `offset`.
     pub fn read(&self, offset: Offset, batches: usize) -> Vec<Batch> {
         self.log.iter().filter(|batch| batch.base_offset >= offset).take(batches).cloned().collect()
+    }
+}
+
+/// A snapshot has only the last value before its end.
+fn fold_into_snapshot<T>(history: &mut Vec<(Offset, T)>, end_offset: Offset) {
+    let covered = history.partition_point(|(offset, _)| *offset < end_offset);
+    if covered > 0 {
+        history.drain(..covered - 1);
+        history[0].0 = end_offset - 1;
     }
 }
 

@@ -6,7 +6,9 @@ use types::NodeId;
 
 use super::disk::Disk;
 use super::fault_free;
-use super::world::{Plan, World, endpoints, key};
+use super::plan::Plan;
+use super::world::World;
+use crate::script::{endpoints, key};
 
 const SEEDS: u64 = 12;
 /// Longer than any election on a healthy network.
@@ -15,16 +17,8 @@ const ELECTION_MS: u64 = 10_000;
 const BROKER: NodeId = 4;
 
 impl World {
-    fn run_for(&mut self, ms: u64) {
-        self.run_until(self.now + ms);
-    }
-
     fn wait_for(&mut self, what: &str, condition: impl Fn(&World) -> bool) {
-        let end = self.now + 3 * ELECTION_MS;
-        while !condition(self) {
-            assert!(self.now < end, "R15: timed out waiting until {what}");
-            self.run_for(1);
-        }
+        assert!(self.reaches(3 * ELECTION_MS, condition), "R15: timed out waiting until {what}");
     }
 
     /// Waits until these nodes have committed new records.
@@ -44,12 +38,7 @@ impl World {
         nodes.iter().for_each(|&id| self.start(id));
     }
 
-    fn replace_disk(&mut self, id: NodeId, disk: Disk) {
-        self.checker.lost_disk(id);
-        self.disks.insert(id, disk);
-    }
-
-    fn is_complete(&self, id: NodeId) -> bool {
+    pub fn is_complete(&self, id: NodeId) -> bool {
         self.disks[&id].identity.is_some_and(|it| it.completeness == Completeness::Complete)
     }
 }

@@ -5,7 +5,8 @@ use types::test_size::seeds;
 use types::{LeaderEpoch, NodeId};
 
 use crate::simulation::fault_free;
-use crate::simulation::world::{Plan, World};
+use crate::simulation::plan::Plan;
+use crate::simulation::world::World;
 
 const SEEDS: u64 = 30;
 

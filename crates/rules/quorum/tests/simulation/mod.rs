@@ -1,17 +1,21 @@
 //! Seeded cluster simulations in virtual time. They check safety under faults, then liveness without faults.
 
-mod checker;
-mod disk;
+pub mod checker;
+pub mod disk;
 mod disk_faults;
 mod failover;
+mod generator;
 mod nemesis;
+pub mod plan;
+mod progress;
 mod random;
 mod slow_disks;
-mod world;
+pub mod world;
 
+use plan::Plan;
 use quorum::{Quorum, RoleName};
 use random::Random;
-use world::{Plan, World};
+use world::World;
 
 /// How long the clients write with faults, and then without.
 const FAULT_PHASE_MS: u64 = 12_000;
@@ -27,6 +31,7 @@ fn plan(seed: u64, voters: i32, dynamic: bool) -> Plan {
         voters,
         others: if dynamic { 2 } else { random.between(0, 3) as i32 },
         dynamic,
+        changes_voters: dynamic,
         loss_percent: random.pick(&[0, 0, 2, 10]).unwrap_or(0),
         repeat_percent: random.pick(&[0, 0, 5, 20]).unwrap_or(0),
         delay_ms: random.pick(&[2, 10, 30, 100]).unwrap_or(2),
@@ -34,6 +39,7 @@ fn plan(seed: u64, voters: i32, dynamic: bool) -> Plan {
         partitions: random.chance(75),
         true_hints: random.chance(60),
         false_hints: random.chance(50),
+        ..fault_free(voters)
     }
 }
 
@@ -103,11 +109,16 @@ fn same_seed_gives_the_same_run() {
     }
 }
 
-fn fault_free(voters: i32) -> Plan {
+pub fn fault_free(voters: i32) -> Plan {
     Plan {
         voters,
         others: 1,
+        brokers: 0,
         dynamic: false,
+        changes_voters: false,
+        unanimous_bootstrap: false,
+        retry_backoff_ms: 20,
+        max_fetched_batches: 4,
         loss_percent: 0,
         repeat_percent: 0,
         delay_ms: 5,

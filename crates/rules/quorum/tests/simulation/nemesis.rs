@@ -1,11 +1,12 @@
 //! The simulation's actors: clients that write, an admin client that changes the voters, and the fault injector.
 
 use quorum::message::{AddVoterRequest, RemoveVoterRequest, Request};
-use quorum::{Input, Quorum};
+use quorum::{Input, Quorum, SnapshotInfo};
 use types::NodeId;
 
-use crate::simulation::disk::Batch;
-use crate::simulation::world::{ADMINISTRATOR, Event, Plan, World, endpoints, key};
+use crate::simulation::disk::{Batch, SNAPSHOT_BYTES};
+use crate::simulation::plan::Plan;
+use crate::simulation::world::{ADMINISTRATOR, Event, World};
 
 impl World {
     /// Appends client records on a random node that acts as leader.
@@ -99,19 +100,21 @@ impl World {
     /// Sends a random AddRaftVoter or RemoveRaftVoter request to a leader.
     pub fn administrator(&mut self) {
         let leaders = self.leaders();
-        if let Some(leader) = self.random.pick(&leaders).filter(|_| self.plan.dynamic) {
-            let voters: Vec<NodeId> = self.quorum(leader).expect("it leads").voters().ids().collect();
+        if let Some(leader) = self.random.pick(&leaders).filter(|_| self.plan.changes_voters) {
+            let voter_set = self.quorum(leader).expect("it leads").voters().clone();
+            let voters: Vec<NodeId> = voter_set.ids().collect();
             let outside: Vec<NodeId> = self.nodes.keys().copied().filter(|id| !voters.contains(id)).collect();
             let request = if self.random.chance(50) && voters.len() > 1 {
-                self.random
-                    .pick(&voters)
-                    .map(|id| Request::RemoveVoter(RemoveVoterRequest { cluster_id: None, voter: key(id) }))
+                let voter = self.random.pick(&voters).and_then(|id| voter_set.get(id));
+                voter.map(|voter| Request::RemoveVoter(RemoveVoterRequest { cluster_id: None, voter: voter.key }))
             } else {
                 self.random.pick(&outside).map(|id| {
+                    // The operator passes the node's own file.
+                    let options = self.plan.options(id, &self.hosts, &self.disks[&id]);
                     Request::AddVoter(AddVoterRequest {
                         cluster_id: None,
-                        voter: key(id),
-                        endpoints: endpoints(id),
+                        voter: options.local,
+                        endpoints: options.endpoints,
                         ack_when_committed: true,
                         timeout_ms: 1_000,
                     })
@@ -126,16 +129,32 @@ impl World {
         self.schedule(pause, Event::Administrator);
     }
 
+    /// Lets a node write a snapshot of its committed records, and delete them from its log.
+    pub fn take_snapshot(&mut self, id: NodeId) {
+        let point = self.quorum(id).and_then(|quorum| quorum.snapshot_point(quorum.high_watermark()?));
+        let Some(point) = point else { return };
+        let disk = self.disks.get_mut(&id).expect("a disk");
+        disk.snapshot = Some(point.id);
+        disk.synced_end = disk.synced_end.max(point.id.end_offset);
+        self.step(id, Input::SnapshotStored(SnapshotInfo { id: point.id, size_bytes: SNAPSHOT_BYTES }));
+        self.step(id, Input::LogStartAdvanced { start_offset: point.id.end_offset });
+    }
+
     /// Heals all partitions and stops injecting faults.
     pub fn stop_faults(&mut self) {
         self.blocked.clear();
+        self.freeze_faults();
+    }
+
+    /// Stops injecting faults and changing the voters. The partitions stay.
+    pub fn freeze_faults(&mut self) {
         self.plan = Plan {
             loss_percent: 0,
             repeat_percent: 0,
             crashes: false,
             partitions: false,
             false_hints: false,
-            dynamic: false,
+            changes_voters: false,
             ..self.plan.clone()
         };
     }

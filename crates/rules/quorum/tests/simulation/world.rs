@@ -5,43 +5,26 @@
 //! driver. Only fsyncs and messages take time. On a slow disk `Persist` does too, and blocks its node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use quorum::message::{ApiVersionsResponse, FetchedRecords, LogSummary, Request, Response};
-use quorum::{
-    ControlRecord, Endpoints, Input, Output, Quorum, QuorumOptions, ReplicaKey, RoleName, VersionRange, Voter, VoterSet,
-};
-use state_machine::{Machine, Now, Ticket};
-use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Str, Uuid};
+use bytes::Bytes;
+use quorum::message::{ApiVersionsResponse, FetchedRecords, LogSummary, Request, Response, SnapshotBytes};
+use quorum::{ControlRecord, Input, Output, Quorum, RoleName, SnapshotId, SnapshotInfo, VersionRange, VoterSet};
+use state_machine::{Machine, Ticket};
+use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Str};
 
+use crate::script::LISTENER;
 use crate::simulation::checker::Checker;
-use crate::simulation::disk::{Batch, Disk, decode_batches, encode_batches};
+use crate::simulation::disk::{Batch, Disk, SNAPSHOT_BYTES, decode_batches, encode_batches};
+use crate::simulation::plan::{Host, Plan};
 use crate::simulation::random::Random;
 
-const LISTENER: &str = "CONTROLLER";
-const FIRST_PORT: u16 = 9_000;
+/// When the driver reports that a request has got no response.
+const REQUEST_TIMEOUT_MS: u64 = 2_000;
 /// The sender id of admin requests. Responses to it are discarded.
 pub const ADMINISTRATOR: NodeId = -100;
-
-/// The cluster size and fault mix of a run.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    pub voters: NodeId,
-    /// The number of additional nodes: observers, which may become voters if `dynamic` is set.
-    pub others: NodeId,
-    /// Use kraft.version 1, and add and remove voters.
-    pub dynamic: bool,
-    pub loss_percent: u64,
-    pub repeat_percent: u64,
-    pub delay_ms: u64,
-    pub crashes: bool,
-    pub partitions: bool,
-    /// Drivers report refused connections as `LeaderLost`.
-    pub true_hints: bool,
-    /// The nemesis sends `LeaderLost` for healthy leaders and for earlier epochs.
-    pub false_hints: bool,
-}
 
 pub enum Event {
     Timer {
@@ -89,8 +72,10 @@ pub enum Event {
     Administrator,
 }
 
+#[derive(Default)]
 pub struct Node {
-    options: QuorumOptions,
+    /// The port of the running controller's listener.
+    port: Option<u16>,
     quorum: Option<Quorum>,
     incarnation: u64,
     timer_at: Option<u64>,
@@ -126,6 +111,8 @@ pub struct World {
     pub random: Random,
     pub nodes: BTreeMap<NodeId, Node>,
     pub disks: BTreeMap<NodeId, Disk>,
+    /// A change takes effect when a node starts.
+    pub hosts: BTreeMap<NodeId, Host>,
     queue: BTreeMap<(u64, u64), Event>,
     scheduled: u64,
     pub blocked: BTreeSet<(NodeId, NodeId)>,
@@ -141,23 +128,22 @@ pub struct World {
     pub slow_fsync_ms: BTreeMap<NodeId, RangeInclusive<u64>>,
 }
 
-pub fn key(id: NodeId) -> ReplicaKey {
-    ReplicaKey::new(id, Uuid::from_random([id as u8; 16]))
-}
-
-pub fn endpoints(id: NodeId) -> Endpoints {
-    Endpoints::single(LISTENER, "host", FIRST_PORT + id as u16)
-}
-
 impl World {
     pub fn new(seed: u64, plan: Plan) -> World {
+        let disks = plan.ids().map(|id| (id, plan.formatted_disk(id))).collect();
+        World::with_disks(seed, plan, disks, Checker::default())
+    }
+
+    /// Starts all nodes on these disks, whose history is in `checker`.
+    pub fn with_disks(seed: u64, plan: Plan, disks: BTreeMap<NodeId, Disk>, checker: Checker) -> World {
         let mut world = World {
             now: 0,
-            checker: Checker::default(),
+            checker,
             digest: 0xcbf2_9ce4_8422_2325,
             random: Random::new(seed),
-            nodes: BTreeMap::new(),
-            disks: BTreeMap::new(),
+            nodes: plan.ids().map(|id| (id, Node::default())).collect(),
+            disks,
+            hosts: plan.hosts(),
             queue: BTreeMap::new(),
             scheduled: 0,
             blocked: BTreeSet::new(),
@@ -171,11 +157,7 @@ impl World {
             plan,
         };
 
-        for id in 1..=world.plan.voters + world.plan.others {
-            world.make_node(id);
-        }
-
-        for id in 1..=world.plan.voters + world.plan.others {
+        for id in world.ids() {
             world.start(id);
         }
 
@@ -185,31 +167,6 @@ impl World {
         world
     }
 
-    fn make_node(&mut self, id: NodeId) {
-        let is_voter = id <= self.plan.voters;
-        let voters = (1..=self.plan.voters).map(|id| Voter {
-            key: key(id),
-            endpoints: endpoints(id),
-            kraft_version: VersionRange::SUPPORTED,
-        });
-        let mut options = QuorumOptions::new("cluster", key(id), LISTENER, endpoints(id));
-        let mut disk = Disk::default();
-        if self.plan.dynamic {
-            let servers: Vec<String> =
-                (1..=self.plan.voters).map(|id| format!("host:{}", FIRST_PORT + id as u16)).collect();
-            options.bootstrap_servers = quorum::parse_bootstrap_servers(&servers.join(",")).expect("valid");
-            disk.bootstrap = is_voter.then(|| VoterSet::new(voters).expect("valid"));
-        } else {
-            let setting: Vec<String> =
-                (1..=self.plan.voters).map(|id| format!("{id}@host:{}", FIRST_PORT + id as u16)).collect();
-            options.static_voters = VoterSet::parse(&setting.join(","), LISTENER).expect("valid");
-            options.can_become_voter = is_voter;
-        }
-
-        self.disks.insert(id, disk);
-        self.nodes.insert(id, Node { options, quorum: None, incarnation: 0, timer_at: None, write: None });
-    }
-
     /// Starts a node from the state on its disk.
     pub fn start(&mut self, id: NodeId) {
         self.killed.remove(&id);
@@ -217,15 +174,16 @@ impl World {
         let seed = self.random.next();
         let disk = self.disks.get_mut(&id).expect("every node has a disk");
         let recovered = disk.open(sync_first);
+        let options = quorum::QuorumOptions { seed, ..self.plan.options(id, &self.hosts, disk) };
+        let host = &self.hosts[&id];
         let node = self.nodes.get_mut(&id).expect("a node");
         node.incarnation += 1;
         node.timer_at = None;
         node.write = None;
-        node.options.seed = seed;
+        node.port = host.is_controller.then_some(host.port);
         self.checker.started(id);
         let mut out = Vec::new();
-        node.quorum =
-            Some(Quorum::start(node.options.clone(), disk.state.clone(), &recovered, Now::at_ms(self.now), &mut out));
+        node.quorum = Some(Quorum::start(options, disk.state.clone(), &recovered, host.clock(self.now), &mut out));
         node.quorum.as_mut().expect("it runs").read_checksums(|offset| disk.checksum(offset));
         self.execute(id, None, out);
     }
@@ -306,7 +264,8 @@ impl World {
                 }
             }
             Event::Refused { node, peer } => self.on_connection_refused(node, peer),
-            Event::Heal => self.blocked.clear(),
+            Event::Heal if self.plan.partitions => self.blocked.clear(),
+            Event::Heal => {}
             Event::Client => self.client(),
             Event::Nemesis => self.nemesis(),
             Event::Administrator => self.administrator(),
@@ -328,7 +287,7 @@ impl World {
             return;
         }
         let deadline = self.quorum(id).and_then(Quorum::deadline);
-        assert!(deadline.is_none_or(|next| next.as_millis() as u64 > self.now), "node {id} would spin");
+        assert!(deadline.is_none_or(|next| self.hosts[&id].time_of(next) > self.now), "node {id} would spin");
     }
 
     /// Delivers a request to node `to`.
@@ -342,10 +301,6 @@ impl World {
         request: Request,
         summary: Option<LogSummary>,
     ) {
-        if self.blocked.contains(&(from, to)) {
-            return;
-        }
-
         let response_event = |result| Event::Response {
             to: from,
             incarnation,
@@ -356,16 +311,20 @@ impl World {
             summary: None,
         };
 
-        if self.nodes.get(&to).is_none_or(|node| node.quorum.is_none()) {
+        if self.blocked.contains(&(from, to)) {
+            return;
+        }
+        let Some(responder) = self.quorum(to).map(Quorum::local) else {
             // The connection is refused, or the request is silently dropped.
             if self.killed.contains(&to) || self.random.chance(50) {
                 self.schedule(1, response_event(Err(ErrorCode::BrokerNotAvailable)));
                 self.schedule(1, Event::Refused { node: from, peer: to });
             }
             return;
-        }
+        };
         if request == Request::ApiVersions {
-            let versions = ApiVersionsResponse { kraft_version: Some(VersionRange::SUPPORTED) };
+            let versions =
+                ApiVersionsResponse { kraft_version: Some(VersionRange::SUPPORTED), responder: Some(responder) };
             self.schedule(1, response_event(Ok(Response::ApiVersions(versions))));
             return;
         }
@@ -382,6 +341,26 @@ impl World {
         self.step_from(to, summary, Input::Request { ticket, listener: Str::from(LISTENER), request });
     }
 
+    /// Gives a node an administrator's input, whose response is discarded.
+    pub fn administer(&mut self, node: NodeId, input: impl FnOnce(Ticket) -> Input) {
+        self.last_ticket += 1;
+        let waiting = Waiting {
+            node,
+            requester: ADMINISTRATOR,
+            incarnation: 0,
+            correlation: 0,
+            destination_id: node,
+            vote: None,
+        };
+        self.waiting.insert(self.last_ticket, waiting);
+        self.step(node, input(self.last_ticket));
+    }
+
+    /// The node whose controller listener has this port, or had it last.
+    pub fn listener(&self, port: u16) -> Option<NodeId> {
+        self.nodes.iter().find(|(_, node)| node.port == Some(port)).map(|(id, _)| *id)
+    }
+
     pub fn quorum(&self, id: NodeId) -> Option<&Quorum> {
         self.nodes.get(&id).and_then(|node| node.quorum.as_ref())
     }
@@ -391,7 +370,7 @@ impl World {
     }
 
     fn step_from(&mut self, id: NodeId, sender: Option<LogSummary>, input: Input) {
-        let now = Now::at_ms(self.now);
+        let now = self.hosts[&id].clock(self.now);
         let node = self.nodes.get_mut(&id).expect("a node");
         let Some(quorum) = &mut node.quorum else { return };
         if let Some(write) = &mut node.write {
@@ -433,6 +412,10 @@ impl World {
 
     /// Executes a node's outputs, up to a `Persist` that blocks it.
     fn execute(&mut self, id: NodeId, voters_before: Option<&VoterSet>, out: Vec<Output>) {
+        if let Some((quorum, disk)) = self.nodes[&id].quorum.as_ref().zip(self.disks.get_mut(&id)) {
+            disk.store_identity(quorum);
+        }
+        let mut downloaded = None;
         let mut out = out.into_iter();
         while let Some(output) = out.next() {
             if !self.unrelated.contains(&id) {
@@ -450,17 +433,19 @@ impl World {
                 };
                 return self.begin_write(id, write);
             }
+            if let Output::InstallSnapshot(snapshot) = output {
+                downloaded = Some(snapshot);
+            }
             self.execute_one(id, voters_before, output, 0);
         }
 
         let now = self.now;
         let node = self.nodes.get_mut(&id).expect("a node");
         if let Some((quorum, disk)) = node.quorum.as_ref().zip(self.disks.get_mut(&id)) {
-            disk.identity = Some(quorum.log_identity());
             disk.committed = quorum.committed_position();
         }
 
-        let deadline = node.quorum.as_ref().and_then(Quorum::deadline).map(|at| at.as_millis() as u64);
+        let deadline = node.quorum.as_ref().and_then(Quorum::deadline).map(|at| self.hosts[&id].time_of(at));
         if let Some(at) = deadline
             && node.timer_at != Some(at)
         {
@@ -470,6 +455,21 @@ impl World {
 
         let end_offset = self.quorum(id).map(Quorum::log_end_offset);
         assert_eq!(end_offset, Some(self.disks[&id].end_offset()), "node {id}: machine and disk see the same log");
+        if let Some(snapshot) = downloaded {
+            self.install_snapshot(id, snapshot);
+        }
+    }
+
+    fn install_snapshot(&mut self, id: NodeId, snapshot: SnapshotId) {
+        let disk = self.disks.get_mut(&id).expect("a disk");
+        disk.install(snapshot, &self.checker.committed);
+        let mut content = disk.open(false);
+        let installed = Input::SnapshotInstalled {
+            snapshot: SnapshotInfo { id: snapshot, size_bytes: SNAPSHOT_BYTES },
+            kraft_version: content.kraft_versions.pop().map_or(0, |(_, level)| level),
+            voters: content.voters.pop().map(|(_, voters)| voters),
+        };
+        self.step(id, installed);
     }
 
     fn execute_one(&mut self, id: NodeId, voters_before: Option<&VoterSet>, output: Output, took_ms: u64) {
@@ -516,7 +516,20 @@ impl World {
             Output::Send { correlation, to, request } => {
                 let incarnation = self.nodes[&id].incarnation;
                 let summary = self.quorum(id).map(Quorum::log_summary);
-                let receiver = NodeId::from(to.port - FIRST_PORT);
+                let failure = || Event::Response {
+                    to: id,
+                    incarnation,
+                    from: to.id,
+                    sender: id,
+                    correlation,
+                    result: Err(ErrorCode::BrokerNotAvailable),
+                    summary: None,
+                };
+                let Some(receiver) = self.listener(to.port) else { return self.schedule(1, failure()) };
+                // The state machine's own timers repeat all other requests.
+                if request == Request::ApiVersions {
+                    self.schedule(REQUEST_TIMEOUT_MS, failure());
+                }
                 self.transmit(|| Event::Request {
                     from: id,
                     incarnation,
@@ -534,7 +547,7 @@ impl World {
                 let leads =
                     quorum.filter(|quorum| quorum.role() == RoleName::Leader || quorum.role() == RoleName::Resigned);
                 let leads = leads.map(|quorum| (quorum.epoch(), quorum.voters()));
-                checker.committed(id, high_watermark, leads, &self.disks);
+                checker.committed(id, high_watermark, leads, |id| &self.disks[&id]);
             }
             Output::BecameLeader { epoch, epoch_start_offset } => {
                 checker.became_leader(id, epoch, epoch_start_offset, disk);
@@ -542,7 +555,7 @@ impl World {
             Output::BeginSnapshot(_)
             | Output::AppendSnapshot { .. }
             | Output::InstallSnapshot(_)
-            | Output::AbandonSnapshot(_) => panic!("no node has snapshots"),
+            | Output::AbandonSnapshot(_) => {}
             Output::LostLeadership { .. } | Output::LeaderChanged { .. } | Output::Alarm(_) => {}
         }
     }
@@ -558,10 +571,16 @@ impl World {
             }
             Response::Fetch(mut fetch) => {
                 if let FetchedRecords::ReadFrom { offset, .. } = fetch.records {
-                    let batches = self.random.between(1, 5) as usize;
+                    let batches = self.random.between(1, self.plan.max_fetched_batches + 1) as usize;
                     fetch.records = FetchedRecords::Received(encode_batches(&self.disks[&id].read(offset, batches)));
                 }
                 Response::Fetch(fetch)
+            }
+            Response::FetchSnapshot(mut piece) => {
+                if matches!(piece.bytes, SnapshotBytes::Read { .. }) {
+                    piece.bytes = SnapshotBytes::Received(Bytes::from_static(&[0]));
+                }
+                Response::FetchSnapshot(piece)
             }
             other => other,
         });
@@ -591,6 +610,27 @@ impl World {
         }
     }
 
+    pub fn run_for(&mut self, ms: u64) {
+        self.run_until(self.now + ms);
+    }
+
+    /// Runs until the condition holds, or for `limit_ms`. Returns whether it holds.
+    pub fn reaches(&mut self, limit_ms: u64, condition: impl Fn(&World) -> bool) -> bool {
+        let end = self.now + limit_ms;
+        while !condition(self) {
+            match self.queue.first_key_value() {
+                Some((&(at, _), _)) if at <= end => self.run_until(at),
+                _ => return false,
+            }
+        }
+        true
+    }
+
+    pub fn replace_disk(&mut self, id: NodeId, disk: Disk) {
+        let lost = self.disks.insert(id, disk).expect("a disk");
+        self.checker.lost_disk(id, lost);
+    }
+
     pub fn ids(&self) -> Vec<NodeId> {
         self.nodes.keys().copied().collect()
     }
@@ -601,21 +641,20 @@ impl World {
     }
 
     fn update_digest(&mut self, id: NodeId, output: &Output) {
-        for byte in format!("{} {id} {:?}", self.now, std::mem::discriminant(output)).bytes().chain(digest_of(output)) {
-            self.digest = (self.digest ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
-        }
+        let mut hasher = DefaultHasher::new();
+        (self.digest, self.now, id, std::mem::discriminant(output), digest_of(output)).hash(&mut hasher);
+        self.digest = hasher.finish();
     }
 }
 
 /// The fields of an output that the digest includes besides its kind.
-fn digest_of(output: &Output) -> Vec<u8> {
-    let number = match output {
+fn digest_of(output: &Output) -> i64 {
+    match output {
         Output::Send { correlation, to, .. } => *correlation as i64 * 1_000 + i64::from(to.id),
         Output::Respond { ticket, .. } => *ticket as i64,
         Output::Commit { high_watermark } => *high_watermark,
         Output::Truncate { end_offset } | Output::Sync { end_offset, .. } => *end_offset,
         Output::LeaderChanged { epoch, .. } => i64::from(*epoch),
         _ => 0,
-    };
-    number.to_be_bytes().to_vec()
+    }
 }

@@ -119,7 +119,6 @@ pub fn assemble(
         id,
         cluster_id: identity.cluster_id.as_str().into(),
         incarnation_id,
-        directory_id: opened.metadata_directory.id(),
         activity: RecentActivity::new(id, incarnation_id, &opened.metadata_directory, &clock),
         clock,
         authorization,
@@ -161,7 +160,7 @@ pub fn assemble(
     let mirror_guard = MirrorGuard::open(options.disk.clone(), node.settings.metadata_log_dir().as_ref());
     let failed = node.failed.clone();
     // Opening the driver replays the metadata log. A negative `metadata.max.retention.bytes` means no limit. With
-    // `has_lost_log`, the replica votes for no candidate with an empty log. With `ignores_case`, no new topic may
+    // `has_lost_log`, the replica knows that it once had records. With `ignores_case`, no new topic may
     // differ from another only in case. With `names_other_controllers`, a sole voter stops when the leader of another
     // quorum contacts it. The driver calls `failed` when the log fails and the node must stop.
     let driver = Driver::open(DriverParts {
@@ -172,7 +171,7 @@ pub fn assemble(
         clock: node.clock.clone(),
         quorum: QuorumOptions {
             has_lost_log: identity.has_lost_metadata,
-            ..quorum_options(&node.settings, &node.cluster_id, node.directory_id, &node.random)?
+            ..quorum_options(&node.settings, &node.cluster_id, node.directory_id(), &node.random)?
         },
         controller: ControllerOptions {
             own_incarnation_id: Some(node.incarnation_id),

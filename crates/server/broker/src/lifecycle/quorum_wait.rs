@@ -44,11 +44,7 @@ pub(super) async fn watch(node: &Node) -> String {
                  format this node with --standalone or --initial-controllers"
             );
         } else {
-            tracing::warn!(
-                "waiting for the controller quorum, which needs a majority of its voters: {}; start the missing \
-                 controllers, or correct controller.quorum.voters or controller.quorum.bootstrap.servers",
-                list(contacts.iter())
-            );
+            warn_of_stall(node);
         }
     }
 }
@@ -61,11 +57,20 @@ pub(super) async fn warn_without_quorum(node: Arc<Node>) {
         if !node.kraft.reaches_controller() {
             tasks::sleep(FIRST_REPORT).await;
             if !node.kraft.reaches_controller() {
-                let voters = list(node.kraft.contacts().iter());
-                tracing::warn!("waiting for the controller quorum, which needs a majority of its voters: {voters}");
+                warn_of_stall(&node);
             }
         }
     }
+}
+
+fn warn_of_stall(node: &Node) {
+    // A node that has just lost its leader has only the failed request to show.
+    let reasons = node.kraft.stall().unwrap_or_else(|| list(node.kraft.contacts().iter()));
+    tracing::warn!(
+        "waiting for the controller quorum, which needs a majority of its voters: {reasons}. `vltava quorum describe` \
+         shows all controllers. If no majority can return with its logs and addresses, run `vltava quorum repair` \
+         (docs/how-to/repair-the-quorum.md)"
+    );
 }
 
 /// Whether this node is rejected by all bootstrap servers, or by at least half of the voters.

@@ -3,18 +3,19 @@
 
 use std::time::Duration;
 
+use quorum::message::ApiVersionsResponse;
 use replica_manager::peers::{Address, PeerError, Role};
 use types::NodeId;
 
 use super::Fitness;
-use crate::kraft::ActiveController;
+use crate::kraft::{ActiveController, api_versions_request};
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after an election, and after a failed test.
 const SHORT_INTERVAL: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A controller that runs, and whose listener does not respond.
+/// A controller that runs, and that does not answer at its address.
 #[derive(Clone, Debug)]
 pub struct UnreachableController {
     pub id: NodeId,
@@ -55,13 +56,22 @@ impl Fitness {
                 if !self.table.has_recent_report(id, self.clock.monotonic()) {
                     continue;
                 }
-                let connected = tasks::timeout(CONNECT_TIMEOUT, self.peers.connect(Role::Controller, &address)).await;
-                if let Err(error) = connected.unwrap_or(Err(PeerError::TimedOut)) {
+                let tested = tasks::timeout(CONNECT_TIMEOUT, self.test_listener(id, &address)).await;
+                if let Err(error) = tested.unwrap_or(Err(PeerError::TimedOut)) {
                     failures.push(UnreachableController { id, address, error });
                 }
             }
             pause = if failures.is_empty() { INTERVAL } else { SHORT_INTERVAL };
             *self.unreachable.lock() = failures;
+        }
+    }
+
+    async fn test_listener(&self, id: NodeId, address: &Address) -> Result<(), PeerError> {
+        let mut connection = self.peers.connect(Role::Controller, address).await?;
+        let response = ApiVersionsResponse::from_wire(&connection.ask(&api_versions_request()).await?);
+        match response.ok().and_then(|response| response.responder) {
+            Some(other) if other.id != id => Err(PeerError::Misconfigured(format!("node {} answers there", other.id))),
+            _ => Ok(()),
         }
     }
 }

@@ -234,6 +234,7 @@ impl Driver {
         self.store_committed();
         self.offer_committed();
         self.notes.publish_status(&self.machine, self.parts.kraft.status());
+        *self.parts.kraft.0.stall.lock() = self.machine.stall();
         if let Some(active) = &mut self.active {
             // This responds to the commands whose records are committed.
             active.committed(self.committed_end);
@@ -473,7 +474,7 @@ impl Driver {
                 let leader_id = self.machine.leader_id().unwrap_or(types::NO_NODE);
                 foreign::report_unrelated(&self.parts.kraft, leader_id, alarm);
             }
-            Alarm::QuorumLost(_) => tracing::warn!(target: "quorum", "{alarm}"),
+            Alarm::QuorumLost(_) | Alarm::CannotJoin(_) => tracing::warn!(target: "quorum", "{alarm}"),
             _ => UNEXPECTED.log(now, |left_out| {
                 tracing::warn!(target: "quorum", event = %alarm, left_out, "unexpected event in the metadata quorum");
             }),
@@ -560,7 +561,7 @@ impl Driver {
         let mut deleted_topics = slot.take().map(|earlier| earlier.deleted_topics).unwrap_or_default();
         deleted_topics.append(&mut self.deleted_topics);
         *slot = Some(Committed {
-            origin: self.machine.log_identity().origin,
+            origin: self.machine.origin(),
             // `published` leaves out the records of a metadata transaction that is still open.
             image: Arc::new(self.committed.published().clone()),
             offset: self.committed_end - 1,

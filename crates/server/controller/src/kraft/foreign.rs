@@ -25,10 +25,6 @@ const UNRELATED_REMEDY: &str = "One of the nodes was formatted with --standalone
     of the voters lost metadata. Stop the nodes that have the wrong log, move their __cluster_metadata-0 out of the log \
     directory, and start them while the others run";
 
-/// What to do about a voter that waits for a node that is gone.
-pub(super) const ABSTENTION_REMEDY: &str = "If no leader is elected, start all voters. If one is lost for good, see \
-    docs/how-to/repair-the-quorum.md";
-
 impl MetadataLog {
     /// Writes the marker file, and returns the message with which the node stops.
     /// `alarm` is the quorum's report of the foreign leader.

@@ -1,7 +1,6 @@
 //! Two files beside the metadata log, which let the quorum recognize an unrelated log after a restart.
 //!
-//! `vltava-log-identity` is one line, replaced durably: the version 0, the origin in hexadecimal (0 if unknown), and
-//! `new`, `catching-up` or `complete`.
+//! `vltava-log-identity` is replaced durably. `LogIdentity` has its format.
 //!
 //! `vltava-committed` has the epoch (4 bytes) and end offset (8 bytes) of the committed records, and then the same
 //! bytes inverted. It is overwritten without an fsync, so after a power failure it can be old or invalid.
@@ -10,13 +9,12 @@ use std::io::IoSlice;
 use std::path::Path;
 
 use batch::Records;
-use quorum::{Completeness, ControlRecord, EpochEnd, LogIdentity};
+use quorum::{ControlRecord, EpochEnd, LOG_IDENTITY_FILE, LogIdentity};
 use runtime::{Disk, Open};
 use types::Offset;
 
 use super::log::{AppendFailure, MetadataLog, Replayed};
 
-pub(super) const IDENTITY_FILE: &str = "vltava-log-identity";
 pub(super) const COMMITTED_FILE: &str = "vltava-committed";
 /// More than either file has.
 const MAX_FILE_BYTES: usize = 256;
@@ -41,7 +39,7 @@ impl MetadataLog {
     }
 
     pub(super) fn store_identity(&self, identity: LogIdentity) -> Result<(), AppendFailure> {
-        self.write_file(IDENTITY_FILE, encode_identity(identity).as_bytes())
+        self.write_file(LOG_IDENTITY_FILE, identity.to_line().as_bytes())
     }
 
     /// Overwrites `vltava-committed`, and ignores errors.
@@ -84,40 +82,16 @@ pub(super) fn read_committed_file(disk: &Disk, directory: &Path) -> Option<Epoch
     decode_committed(&disk.read_at_most(&directory.join(COMMITTED_FILE), MAX_FILE_BYTES).ok()?)
 }
 
-pub(super) fn encode_identity(identity: LogIdentity) -> String {
-    let completeness = match identity.completeness {
-        Completeness::New => "new",
-        Completeness::Complete => "complete",
-        // `CatchingUp` is the only other variant, but the enum is non-exhaustive.
-        _ => "catching-up",
-    };
-    format!("0 {:x} {completeness}\n", identity.origin.unwrap_or(0))
-}
-
 /// The stored identity; `None` if the file does not exist.
 pub(super) fn read_identity_file(disk: &Disk, directory: &Path) -> Result<Option<LogIdentity>, String> {
-    let path = directory.join(IDENTITY_FILE);
+    let path = directory.join(LOG_IDENTITY_FILE);
     if !disk.exists(&path) {
         return Ok(None);
     }
     let bytes = disk.read_at_most(&path, MAX_FILE_BYTES);
     let bytes = bytes.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     let corrupt = || format!("{} is corrupt: delete it, and start this node while the others run", path.display());
-    parse_identity(&String::from_utf8_lossy(&bytes)).map(Some).ok_or_else(corrupt)
-}
-
-fn parse_identity(text: &str) -> Option<LogIdentity> {
-    let (origin, completeness) = text.trim().strip_prefix("0 ")?.split_once(' ')?;
-    let completeness = match completeness {
-        "new" => Completeness::New,
-        "catching-up" => Completeness::CatchingUp,
-        "complete" => Completeness::Complete,
-        _ => return None,
-    };
-    Some(LogIdentity {
-        origin: Some(u64::from_str_radix(origin, 16).ok()?).filter(|&origin| origin != 0),
-        completeness,
-    })
+    LogIdentity::from_line(&String::from_utf8_lossy(&bytes)).map(Some).ok_or_else(corrupt)
 }
 
 pub(super) fn encode_committed(EpochEnd { epoch, end_offset }: EpochEnd) -> Vec<u8> {

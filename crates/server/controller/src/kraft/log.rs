@@ -71,7 +71,7 @@ impl From<AppendFailure> for String {
 pub(super) struct MetadataLog {
     pub(super) disk: Disk,
     pub(super) path: PathBuf,
-    directory: Arc<LogDirectory>,
+    pub(super) directory: Arc<LogDirectory>,
     log: Arc<Log>,
 }
 

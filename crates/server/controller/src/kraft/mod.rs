@@ -40,6 +40,7 @@ pub use inspect::{inspect, inspect_configs};
 pub use liveness::{Liveness, Presence};
 pub use log::damaged;
 pub use network::Contact;
+pub(crate) use network::api_versions_request;
 pub use new_epoch::NewEpoch;
 pub use stored::StoredLog;
 pub use tagged::Tagged;
@@ -133,6 +134,8 @@ struct Shared {
     contacts: Mutex<BTreeMap<NodeId, Contact>>,
     /// The summary of this node's metadata log, by which other nodes recognize an unrelated log.
     summary: Mutex<LogSummary>,
+    /// Why this node has no leader, as of the driver's last round.
+    stall: Mutex<Option<quorum::Stall>>,
     peer_logs: peer_logs::PeerLogs,
     slow_fsyncs: SlowFsyncs,
     status: Status,
@@ -149,6 +152,7 @@ impl Kraft {
             publisher: Arc::default(),
             contacts: Mutex::default(),
             summary: Mutex::default(),
+            stall: Mutex::default(),
             peer_logs: peer_logs::PeerLogs::default(),
             slow_fsyncs: SlowFsyncs::default(),
             status: Status::default(),
@@ -207,6 +211,21 @@ impl Kraft {
     /// The result of the last request to each voter or bootstrap server.
     pub fn contacts(&self) -> Vec<Contact> {
         self.0.contacts.lock().values().cloned().collect()
+    }
+
+    /// Why this node has no leader: each voter's answer, and whether this node stands for election.
+    pub fn stall(&self) -> Option<String> {
+        let stall = self.0.stall.lock().clone()?;
+        let contacts = self.contacts();
+        let problem = |voter: &quorum::Destination| {
+            let is_there =
+                |contact: &&Contact| contact.address.host == voter.host && contact.address.port == voter.port;
+            contacts.iter().filter(is_there).find_map(|contact| contact.problem.as_ref()).map(ToString::to_string)
+        };
+        // Without voters in its log, a node knows only its bootstrap servers.
+        let servers = contacts.iter().filter(|contact| contact.id < 0 && stall.voters.is_empty());
+        let parts = servers.map(Contact::to_string).chain([stall.explain(problem)]);
+        Some(parts.collect::<Vec<_>>().join("; "))
     }
 
     /// Woken when [`Kraft::take_committed`] has something.

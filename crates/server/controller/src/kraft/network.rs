@@ -71,7 +71,7 @@ impl Network {
             let mut sender = None;
             let asked = tasks::timeout(network.timeout, network.ask(&address, &request, &mut sender)).await;
             let result = asked.unwrap_or(Err(PeerError::TimedOut));
-            let problem = problem_of(&result);
+            let problem = problem_of(&request, &result);
             let reply = result.unwrap_or_else(|error| match error {
                 PeerError::Unsupported(_) => Err(ErrorCode::UnsupportedVersion),
                 _ => Err(ErrorCode::BrokerNotAvailable),
@@ -159,7 +159,7 @@ impl Network {
 
 /// What an operator should know about a failed request; `None` after a success or an error that is part of the
 /// protocol.
-fn problem_of(result: &Result<Result<Response, ErrorCode>, PeerError>) -> Option<PeerError> {
+fn problem_of(request: &Request, result: &Result<Result<Response, ErrorCode>, PeerError>) -> Option<PeerError> {
     let code = match result {
         Err(error) => return Some(error.clone()),
         Ok(Err(code)) => *code,
@@ -167,13 +167,16 @@ fn problem_of(result: &Result<Result<Response, ErrorCode>, PeerError>) -> Option
         Ok(Ok(Response::Vote(vote))) => vote.error,
         Ok(Ok(_)) => return None,
     };
+    let is_static =
+        matches!(request, Request::Vote(vote) if vote.voter.is_some_and(|voter| voter.directory_id.is_none()));
     let text = match code {
         ErrorCode::InconsistentClusterId => {
             "it belongs to another cluster: format all nodes with the same cluster id, or correct \
              controller.quorum.voters or controller.quorum.bootstrap.servers"
         }
-        ErrorCode::InvalidVoterKey => {
-            "the node at this address has a different node id or directory id than in the voter list: use the same \
+        // In a dynamic quorum no setting causes this, and the state machine explains it.
+        ErrorCode::InvalidVoterKey if is_static => {
+            "the node at this address has a different node id than in the voter list: use the same \
              controller.quorum.voters on all nodes"
         }
         // A controller also rejects other principals until it has loaded the ACLs, so this can pass.
@@ -223,18 +226,22 @@ async fn exchange(
         Request::UpdateVoter(body) => {
             message::UpdateVoterResponse::from_wire(&peer.ask(body.to_wire()).await?).map(Response::UpdateVoter)
         }
-        // The leader sends this before it adds or updates a voter. The response has its kraft.version levels.
         Request::ApiVersions => {
-            let request = wire::ApiVersionsRequest {
-                client_software_name: SOFTWARE_NAME.into(),
-                client_software_version: env!("CARGO_PKG_VERSION").into(),
-                ..Default::default()
-            };
-            message::ApiVersionsResponse::from_wire(&peer.plain.ask(&request).await?).map(Response::ApiVersions)
+            let response = peer.plain.ask(&api_versions_request()).await?;
+            message::ApiVersionsResponse::from_wire(&response).map(Response::ApiVersions)
         }
         // Only clients send this request. The quorum never does.
         Request::DescribeQuorum => Err(ErrorCode::InvalidRequest),
     })
+}
+
+/// Asks which node answers at an address, and which kraft.version levels it supports.
+pub(crate) fn api_versions_request() -> wire::ApiVersionsRequest {
+    wire::ApiVersionsRequest {
+        client_software_name: SOFTWARE_NAME.into(),
+        client_software_version: env!("CARGO_PKG_VERSION").into(),
+        ..Default::default()
+    }
 }
 
 /// Fetches from the leader. The batches are checked here, so that corrupt ones never reach the driver.

@@ -8,12 +8,14 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 
 use metadata_files::checkpoint::control_batch;
-use quorum::{Completeness, ControlRecord, LeaderChange, LogIdentity, QUORUM_STATE_FILE, QuorumState, VoterSet};
+use quorum::{
+    Completeness, ControlRecord, LOG_IDENTITY_FILE, LeaderChange, LogIdentity, QUORUM_STATE_FILE, QuorumState, VoterSet,
+};
 use runtime::{Disk, Open};
 use storage::LogDirectory;
 use types::{CLUSTER_METADATA, LeaderEpoch, NodeId, TimestampMs, TopicPartition};
 
-use super::identity::{COMMITTED_FILE, IDENTITY_FILE, encode_committed, encode_identity};
+use super::identity::{COMMITTED_FILE, encode_committed};
 use super::stored::{StoredLog, list_files};
 
 /// A start rebuilds this file from the batches if it is missing.
@@ -59,14 +61,15 @@ impl NewEpoch {
         let batch = control_batch(end_offset, self.epoch, self.records().iter(), now_ms)?;
         files.write(&format!("{end_offset:020}.log"), &batch).map_err(failed)?;
         // This comes last, because a log that may lack records must not vote as a complete one under the old voters.
-        let identity = LogIdentity { origin: source.outline.origin, completeness: Completeness::Complete };
-        files.write(IDENTITY_FILE, encode_identity(identity).as_bytes()).map_err(failed)
+        let identity =
+            LogIdentity { origin: source.outline.origin, completeness: Completeness::Complete, is_rejoining: false };
+        files.write(LOG_IDENTITY_FILE, identity.to_line().as_bytes()).map_err(failed)
     }
 
     /// Keeps the small files, and stores the epoch. A repetition then has a later epoch, and so keeps its files apart.
     fn begin(&self, files: &Files<'_>, source: &StoredLog) -> io::Result<()> {
         files.disk.create_dir_all_durably(&files.kept)?;
-        for name in [QUORUM_STATE_FILE, IDENTITY_FILE, COMMITTED_FILE] {
+        for name in [QUORUM_STATE_FILE, LOG_IDENTITY_FILE, COMMITTED_FILE] {
             let path = files.path.join(name);
             if files.disk.exists(&path) {
                 copy(files.disk, &path, &files.kept)?;
@@ -79,8 +82,12 @@ impl NewEpoch {
 
         // If the node starts after an interrupted repair, this tells it that its log may lack records.
         if source.path != files.path || source.lost.is_some() {
-            let identity = LogIdentity { origin: source.outline.origin, completeness: Completeness::CatchingUp };
-            files.write(IDENTITY_FILE, encode_identity(identity).as_bytes())?;
+            let identity = LogIdentity {
+                origin: source.outline.origin,
+                completeness: Completeness::CatchingUp,
+                is_rejoining: false,
+            };
+            files.write(LOG_IDENTITY_FILE, identity.to_line().as_bytes())?;
         }
         files.write(COMMITTED_FILE, &encode_committed(source.outline.committed))
     }

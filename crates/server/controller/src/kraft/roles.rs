@@ -6,15 +6,11 @@ use std::time::Duration;
 
 use observe::{RateLimitedLog, info_up_to};
 use quorum::message::Request;
-use quorum::{Abstention, Alarm, Input, Output, Quorum, RoleName};
+use quorum::{Alarm, Input, Output, Quorum, RoleName};
 use types::{LeaderEpoch, NodeId};
-
-use super::foreign::ABSTENTION_REMEDY;
 
 /// Lines per minute at INFO. A node without a quorum changes its role at every election timeout.
 const MAX_LINES: u32 = 30;
-/// A voter that is only behind gets a warning after this many failed attempts within a minute.
-const ROUTINE_ABSTENTIONS: u32 = 3;
 
 /// The kind of input that caused a step.
 #[derive(Clone, Copy, Debug)]
@@ -62,12 +58,6 @@ impl Step {
         let epoch = machine.epoch();
         if (role, epoch) == (self.role, self.epoch) || (machine.is_voter() && machine.voters().ids().count() == 1) {
             return;
-        }
-
-        // A prospective voter asks for pre-votes. If it leaves that role in the same epoch, it has not become a
-        // candidate, possibly because it abstains.
-        if self.role == RoleName::Prospective && role != self.role && epoch == self.epoch {
-            log_abstention(machine, now);
         }
 
         let has_lost_quorum = out.iter().any(|output| matches!(output, Output::Alarm(Alarm::QuorumLost(_))));
@@ -132,23 +122,6 @@ impl Step {
             }
         };
         reason.to_owned()
-    }
-}
-
-/// Warns if this voter abstains, which means that it may not become a candidate. An unwritable log is left out, because
-/// the driver reports that.
-fn log_abstention(machine: &Quorum, now: Duration) {
-    static LINE: RateLimitedLog = RateLimitedLog::new();
-    static BEHIND: RateLimitedLog = RateLimitedLog::new();
-    if let Some(reason) = machine.abstention().filter(|reason| *reason != Abstention::Unwritable) {
-        // After a pause, a voter is behind until it finds the leader. That needs no repair.
-        // `BEHIND` logs nothing. It only counts, and returns true for the first attempts of each minute.
-        if matches!(reason, Abstention::Behind { .. }) && BEHIND.log_up_to(ROUTINE_ABSTENTIONS, now, |_| {}) {
-            return;
-        }
-        LINE.log(now, |_| {
-            tracing::warn!(target: "quorum", "this voter does not stand, or vote for a log that may lack committed records: {reason}. {ABSTENTION_REMEDY}");
-        });
     }
 }
 

@@ -1,4 +1,5 @@
-//! Reads and writes a directory's identity without opening it: before a node knows its cluster, and during formatting.
+//! Reads and writes a directory's identity, mostly without opening it: before a node knows its cluster, and during
+//! formatting.
 
 use std::io;
 use std::path::Path;
@@ -58,6 +59,15 @@ impl LogDirectory {
             return Err(DirectoryError::AlreadyFormatted(path.to_owned()));
         }
         write_meta(disk, path, cluster_id, node_id, id)
+    }
+
+    /// Durably replaces the id of this open directory. A broker must not have registered the old one in this process.
+    pub fn change_id(&self, id: Uuid) -> Result<(), DirectoryError> {
+        let _update = self.meta_update.lock();
+        let meta = read_meta(&self.disk, &self.path)?.ok_or_else(|| DirectoryError::Unformatted(self.path.clone()))?;
+        write_meta(&self.disk, &self.path, &meta.cluster_id, meta.node_id, id)?;
+        *self.id.lock() = id;
+        Ok(())
     }
 }
 

@@ -57,7 +57,7 @@ use checkpoints::{Kept, Written};
 pub struct LogDirectory {
     disk: Disk,
     path: PathBuf,
-    id: Uuid,
+    id: Mutex<Uuid>,
     clock: Clock,
     health: Arc<Health>,
     /// The last process that used the directory, if startup has found its records.
@@ -82,6 +82,8 @@ pub struct LogDirectory {
     truncated: Mutex<BTreeMap<TopicPartition, Weak<Log>>>,
     /// The file identity of `meta.properties` when it was last read. A change shows that the file was replaced.
     meta_identity: AtomicU64,
+    /// Held while `meta.properties` is rewritten, or is compared with `id`.
+    meta_update: Mutex<()>,
     _lock: Option<Lock>,
 }
 
@@ -133,7 +135,7 @@ impl LogDirectory {
         let directory = LogDirectory {
             disk: disk.clone(),
             path: path.to_owned(),
-            id,
+            id: Mutex::new(id),
             clock,
             health: Arc::default(),
             previous_run: OnceLock::new(),
@@ -147,6 +149,7 @@ impl LogDirectory {
             losses_update: Mutex::default(),
             truncated: Mutex::default(),
             meta_identity: AtomicU64::new(disk.file_identity(&path.join(names::META)).unwrap_or_default()),
+            meta_update: Mutex::default(),
             _lock: Some(lock),
         };
         // The reserve is a file that is deleted to free space on a full disk. This adopts one that an earlier process
@@ -160,7 +163,7 @@ impl LogDirectory {
         let directory = LogDirectory {
             disk: disk.clone(),
             path: path.to_owned(),
-            id: Uuid::DIRECTORY_LOST,
+            id: Mutex::new(Uuid::DIRECTORY_LOST),
             clock,
             health: Arc::default(),
             previous_run: OnceLock::new(),
@@ -174,6 +177,7 @@ impl LogDirectory {
             losses_update: Mutex::default(),
             truncated: Mutex::default(),
             meta_identity: AtomicU64::default(),
+            meta_update: Mutex::default(),
             _lock: None,
         };
         directory.fail(reason);
@@ -182,7 +186,7 @@ impl LogDirectory {
 
     /// The directory's id.
     pub fn id(&self) -> Uuid {
-        self.id
+        *self.id.lock()
     }
 
     /// The directory's path.

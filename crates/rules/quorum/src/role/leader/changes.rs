@@ -14,8 +14,8 @@ use crate::control::ControlRecord;
 use crate::endpoints::{Destination, Endpoints};
 use crate::io::Output;
 use crate::message::{
-    AddVoterRequest, AddVoterResponse, RemoveVoterRequest, RemoveVoterResponse, Request, Response, UpdateVoterRequest,
-    UpdateVoterResponse,
+    AddVoterRequest, AddVoterResponse, ApiVersionsResponse, RemoveVoterRequest, RemoveVoterResponse, Request, Response,
+    UpdateVoterRequest, UpdateVoterResponse,
 };
 use crate::options::CAUGHT_UP_WITHIN_MS;
 use crate::quorum::Quorum;
@@ -24,18 +24,18 @@ use crate::role::Role;
 use crate::voters::{VersionRange, Voter, VoterSet};
 
 /// A change that is not committed yet.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct PendingChange {
-    kind: ChangeKind,
+    pub(super) kind: ChangeKind,
     /// The request that awaits a response; `None` once the response is sent.
     ticket: Option<Ticket>,
     pub(crate) deadline: Duration,
     /// The offset of the Voters record, once it is appended.
-    offset: Option<Offset>,
+    pub(super) offset: Option<Offset>,
 }
 
-#[derive(Clone, Debug)]
-enum ChangeKind {
+#[derive(Clone, Debug, Hash)]
+pub(super) enum ChangeKind {
     Add { voter: ReplicaKey, endpoints: Endpoints, ack_when_committed: bool },
     Remove,
     Update { voter: ReplicaKey, endpoints: Endpoints, kraft_version: VersionRange, listener: Str },
@@ -64,6 +64,10 @@ const DUPLICATE: Rejection = (ErrorCode::DuplicateVoter, "the node is already a 
 const FULL: Rejection = (ErrorCode::InvalidRequest, "the quorum has the maximum number of voters");
 const UNKNOWN: Rejection = (ErrorCode::VoterNotFound, "the replica is not a voter, or is the last voter");
 const UNREACHABLE: Rejection = (ErrorCode::RequestTimedOut, "the ApiVersions request to the replica failed");
+const OTHER_NODE: Rejection = (
+    ErrorCode::InvalidRequest,
+    "another node answers at the replica's address: correct its controller listener in advertised.listeners",
+);
 const BAD_VERSIONS: Rejection = (ErrorCode::InvalidRequest, "the replica does not support the current kraft.version");
 const LAGGING: Rejection = (ErrorCode::RequestTimedOut, "the replica has not caught up with the leader");
 const OTHER_CLUSTER: Rejection = (ErrorCode::InconsistentClusterId, "the request has a different cluster id");
@@ -275,13 +279,12 @@ impl Quorum {
     }
 
     /// Handles the ApiVersions result of the replica that is being added or updated.
-    /// `Ok` has the kraft.version levels that it supports, if it lists any. Returns false if the request failed, which
-    /// starts the retry backoff.
+    /// Returns false if the request failed, which starts the retry backoff.
     pub(crate) fn on_api_versions(
         &mut self,
         now: Now,
         from: NodeId,
-        result: Result<Option<VersionRange>, ErrorCode>,
+        result: Result<ApiVersionsResponse, ErrorCode>,
         out: &mut Vec<Output>,
     ) -> bool {
         // The result is obsolete unless a change of this replica is still waiting for it. A change with an offset has
@@ -292,10 +295,15 @@ impl Quorum {
             return true;
         }
 
-        let Ok(range) = result else {
+        let Ok(ApiVersionsResponse { kraft_version: range, responder }) = result else {
             self.reject_change(UNREACHABLE, out);
             return false;
         };
+        // The same node with another directory id has not caught up under the requested one, which is checked below.
+        if responder.is_some_and(|responder| responder.id != from) {
+            self.reject_change(OTHER_NODE, out);
+            return true;
+        }
 
         match change.kind.clone() {
             ChangeKind::Add { voter, endpoints, ack_when_committed } => {

@@ -19,7 +19,7 @@ use crate::quorum::Quorum;
 use crate::role::Role;
 
 /// A parked fetch.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct WaitingFetch {
     ticket: Ticket,
     listener: Str,

@@ -8,6 +8,7 @@
 mod changes;
 mod describe;
 mod fetch;
+mod fingerprint;
 mod progress;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +32,7 @@ use crate::role::Role;
 use crate::voters::VoterSet;
 
 /// The state of a leader.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Leader {
     local: ReplicaKey,
     epoch: LeaderEpoch,
@@ -93,18 +94,19 @@ impl Leader {
     pub(crate) fn timers(&self) -> Vec<Duration> {
         let mut timers: Vec<Duration> = self.waiting.iter().map(|fetch| fetch.deadline).collect();
         timers.extend(self.change.as_ref().map(|change| change.deadline));
-        if self.voters.len() > 1 {
-            timers.push(self.check_quorum_deadline);
-        }
-        // This differs from the check above if the leader was removed and a single voter remains.
-        if self.voters.keys().any(|id| *id != self.local.id) {
-            timers.push(self.begin_deadline);
+        if self.has_other_voters() {
+            timers.extend([self.check_quorum_deadline, self.begin_deadline]);
         }
         timers
     }
 
     fn has_lost_quorum(&self, now: Now) -> bool {
-        self.voters.len() > 1 && self.check_quorum_deadline <= now.monotonic
+        self.has_other_voters() && self.check_quorum_deadline <= now.monotonic
+    }
+
+    /// This is also true if the leader was removed and a single voter remains.
+    fn has_other_voters(&self) -> bool {
+        self.voters.keys().any(|id| *id != self.local.id)
     }
 
     /// False once the leader's log has its own removal from the voter set.

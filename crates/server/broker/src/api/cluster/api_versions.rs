@@ -84,7 +84,15 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
 
     // `SOFTWARE_NAME` is what another Vltava node sends. It learns from this flag that it may send requests that Apache
     // Kafka does not support.
-    response.set_is_vltava(version >= 3 && request.client_software_name == SOFTWARE_NAME);
+    let is_node = version >= 3 && request.client_software_name == SOFTWARE_NAME;
+    response.set_is_vltava(is_node);
+    // A controller's address counts only if the right node answers there.
+    if is_node && context.session.is_for_controllers() {
+        quorum::message::ApiVersionsResponse::set_responder(
+            &mut response,
+            quorum::ReplicaKey::new(context.node.id, context.node.directory_id()),
+        );
+    }
     response
 }
 

@@ -41,7 +41,7 @@ pub(super) struct DiskState {
     pub(super) is_blocked: bool,
     /// The value that was last reported to the state machine.
     is_writable: bool,
-    stored_identity: LogIdentity,
+    stored_identity: Option<LogIdentity>,
     stored_committed: Option<EpochEnd>,
 }
 
@@ -55,7 +55,7 @@ impl DiskState {
             retry_at: None,
             is_blocked: false,
             is_writable: true,
-            stored_identity: stored_identity.unwrap_or_default(),
+            stored_identity,
             stored_committed: None,
         }
     }
@@ -199,12 +199,23 @@ impl Driver {
         self.input(Input::Writable(self.disk.is_writable))
     }
 
-    /// Stores the log's origin and completeness if they have changed. The quorum needs both after a restart.
+    /// Stores the directory id and the log's identity if they have changed. The quorum needs both after a restart.
     pub(super) fn store_identity(&mut self) -> Result<(), AppendFailure> {
+        // The id comes first, because the other files have the only signs that the log was lost.
+        let directory_id = self.machine.local().directory_or_zero();
+        let earlier = self.log.directory.id();
+        if directory_id != earlier {
+            self.write_blocking(|log| log.directory.change_id(directory_id).map_err(|error| error.to_string()))?;
+            self.log.store_committed(self.machine.committed_position().unwrap_or_default());
+            tracing::info!(
+                target: "quorum", %directory_id, %earlier,
+                "took a new directory id, because the metadata log may lack records that this node has acknowledged"
+            );
+        }
         let identity = self.machine.log_identity();
-        if identity != self.disk.stored_identity {
+        if Some(identity) != self.disk.stored_identity {
             self.write_blocking(|log| log.store_identity(identity))?;
-            self.disk.stored_identity = identity;
+            self.disk.stored_identity = Some(identity);
         }
         Ok(())
     }
