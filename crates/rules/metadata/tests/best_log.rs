@@ -235,7 +235,8 @@ fn set_elr_level(cluster: &mut Cluster, level: i16) {
     let upgrade_type = if level > 0 { UpgradeType::Upgrade } else { UpgradeType::SafeDowngrade };
     let feature = metadata::features::ELIGIBLE_LEADER_REPLICAS_VERSION.into();
     let updates = vec![FeatureUpdate { feature, level, upgrade_type }];
-    let answer = cluster.ask(Command::UpdateFeatures(UpdateFeatures { updates, validate_only: false, voters: Vec::new() }));
+    let answer =
+        cluster.ask(Command::UpdateFeatures(UpdateFeatures { updates, validate_only: false, voters: Vec::new() }));
     assert_eq!(answer, Answer::UpdateFeatures(Ok(())));
 }
 

@@ -254,7 +254,8 @@ fn updates_of_one_request_are_made_together_or_not_at_all() {
     let update =
         |name: &str, level| FeatureUpdate { feature: Str::from(name), level, upgrade_type: UpgradeType::Upgrade };
     let mut ask = |updates: Vec<FeatureUpdate>, validate_only| {
-        let answer = cluster.ask(Command::UpdateFeatures(UpdateFeatures { updates, validate_only, voters: Vec::new() }));
+        let answer =
+            cluster.ask(Command::UpdateFeatures(UpdateFeatures { updates, validate_only, voters: Vec::new() }));
         let Answer::UpdateFeatures(result) = answer else { panic!() };
         (result.map_err(|refusal| refusal.code), cluster.image().features().len())
     };
