@@ -1,8 +1,11 @@
 //! Partitions: ISRs, elections, eligible replicas, reassignments.
 
+use std::sync::Arc;
+
 use metadata::controller::*;
 use metadata::image::{ConfigResource, LeaderRecoveryState};
-use types::{ErrorCode, Str};
+use types::{ErrorCode, Str, Uuid};
+use wire::fitness::{Cause, Problem, Report, Reports, Stage};
 
 use crate::support::*;
 
@@ -76,7 +79,7 @@ fn alter_partition_is_checked_in_kafkas_order() {
     let member = |broker_id, broker_epoch| IsrMember { broker_id, broker_epoch };
     let cases: [(&str, Change, ErrorCode); 14] = [
         ("epoch", Box::new(|it| it.broker_epoch += 1), ErrorCode::StaleBrokerEpoch),
-        ("topic", Box::new(|it| it.topics[0].topic_id = types::Uuid::from_bytes([1; 16])), ErrorCode::UnknownTopicId),
+        ("topic", Box::new(|it| it.topics[0].topic_id = Uuid::from_bytes([1; 16])), ErrorCode::UnknownTopicId),
         ("number", Box::new(|it| state(it).partition = 1), ErrorCode::UnknownTopicOrPartition),
         ("ahead", Box::new(|it| state(it).leader_epoch += 1), ErrorCode::NotController),
         ("ahead too", Box::new(|it| state(it).partition_epoch += 1), ErrorCode::NotController),
@@ -103,6 +106,43 @@ fn alter_partition_is_checked_in_kafkas_order() {
         it.broker_epoch = follower_epoch;
     });
     assert_eq!(code(not_leader), ErrorCode::InvalidRequest);
+}
+
+/// The leader proposes broker 2 for the ISR, in this partition epoch.
+fn propose(cluster: &mut Cluster, partition_epoch: i32) -> Result<PartitionState, metadata::Refusal> {
+    alter(cluster, |request| request.topics[0].partitions[0].partition_epoch = partition_epoch)
+}
+
+#[test]
+fn delayed_request_does_not_add_a_follower_that_was_rejected_as_fenced() {
+    let mut cluster = three(PLAIN);
+    cluster.fence(2);
+    cluster.fence(3);
+    let partition_epoch = cluster.partition("t", 0).partition_epoch;
+    assert_eq!(code(propose(&mut cluster, partition_epoch)), ErrorCode::IneligibleReplica);
+
+    cluster.heartbeat(2);
+    assert_eq!(code(propose(&mut cluster, partition_epoch)), ErrorCode::InvalidUpdateVersion);
+    assert_eq!(propose(&mut cluster, partition_epoch + 1).expect("it is a new proposal").isr, [1, 2]);
+}
+
+#[test]
+fn delayed_request_does_not_add_a_follower_that_was_rejected_as_unfit() {
+    let mut cluster = Cluster::of(version(PLAIN), 2);
+    let mut leader = cluster.registration(1, 0);
+    leader.features.push(FitnessReports::feature());
+    cluster.ask(Command::RegisterBroker(leader));
+    cluster.create_assigned("t", &[&[1, 2]]);
+    let partition_epoch = cluster.alter_isr("t", 0, &[1]).expect("it may").partition_epoch;
+
+    let problem =
+        Problem { cause: Cause::StaleMetadata, stage: Stage::Recovering, directory: Uuid::default(), path: Str::EMPTY };
+    let report = Report { broker_epoch: cluster.epoch(2), problems: vec![problem], passed: Vec::new() };
+    cluster.ask(Command::SetFitness(FitnessReports(Arc::new(Reports::from([(2, report)])))));
+    assert_eq!(code(propose(&mut cluster, partition_epoch)), ErrorCode::IneligibleReplica);
+
+    cluster.ask(Command::SetFitness(FitnessReports::default()));
+    assert_eq!(code(propose(&mut cluster, partition_epoch)), ErrorCode::InvalidUpdateVersion);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use types::{LeaderEpoch, NodeId, Offset};
 use crate::leader::{Follower, Leader, LeaderView};
 
 /// What the last event says about a follower.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Standing {
     /// It has not fetched since it left the ISR, or its broker may not join an ISR.
     Unknown,
@@ -28,7 +28,7 @@ pub(crate) enum Standing {
 }
 
 /// A change of the ISR that the leader proposes with AlterPartition.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct IsrChange {
     /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
@@ -41,7 +41,7 @@ pub struct IsrChange {
 }
 
 /// Why the leader proposes an ISR change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum IsrReason {
     /// This follower has reached the high watermark.
     CaughtUp(NodeId),
@@ -154,15 +154,18 @@ impl Leader {
         if self.pending.as_ref() != Some(change) {
             return None;
         }
-        self.pending = None;
+        self.end_pending();
+        self.reconsider()
+    }
 
-        // The follower is proposed again only after its next fetch.
-        if let IsrReason::CaughtUp(node) = change.reason {
-            for follower in self.followers.iter_mut().filter(|follower| follower.node == node) {
+    /// Drops the pending change. A follower that it has failed to add is proposed again only after its next fetch, which
+    /// shows whether its broker may still join.
+    pub(crate) fn end_pending(&mut self) {
+        if let Some(IsrChange { reason: IsrReason::CaughtUp(node), .. }) = self.pending.take() {
+            for follower in self.followers.iter_mut().filter(|follower| follower.node == node && !follower.is_in_isr) {
                 follower.standing = Standing::Unknown;
             }
         }
-        self.reconsider()
     }
 
     /// Must the high watermark wait for this follower? It also waits for a follower that keeps up outside the ISR,
@@ -356,6 +359,14 @@ mod tests {
         leader.fetched(&fetch(2, 10), at(1));
         leader.update(view(&[1], 1), at(2));
         assert_eq!((leader.local_end(11, || at(2)), reason(&leader)), (Some(11), None));
+    }
+
+    #[test]
+    fn follower_is_not_proposed_again_if_the_metadata_overtakes_its_rejection() {
+        let mut leader = Leader::new(view(&[1], 0), 10, 10, 1, at(0));
+        leader.fetched(&fetch(2, 10), at(1));
+        assert_eq!((leader.local_end(11, || at(1)), reason(&leader)), (None, Some(IsrReason::CaughtUp(2))));
+        assert_eq!((leader.update(view(&[1], 1), at(2)), reason(&leader)), (Some(11), None));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use types::{LeaderEpoch, NO_OFFSET, NodeId, Offset};
 use crate::isr::{IsrChange, Standing};
 
 /// What the leader knows about another replica.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Follower {
     /// The broker that holds the replica.
     pub node: NodeId,
@@ -49,7 +49,7 @@ pub struct FollowerFetch {
 }
 
 /// The partition's registration in the metadata log.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LeaderView {
     /// This broker.
     pub node: NodeId,
@@ -71,7 +71,7 @@ pub struct LeaderView {
 }
 
 /// A partition that this broker leads, in one leader epoch.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Leader {
     pub(crate) view: LeaderView,
     /// The first offset of this leader epoch.
@@ -255,9 +255,9 @@ impl Leader {
         }
 
         // The controller has applied the pending change by now, or will reject it for its partition epoch.
-        self.pending = None;
         self.view = view;
         self.note_isr();
+        self.end_pending();
         self.reconsider()
     }
 

@@ -6,12 +6,17 @@
 //! must be active and have the broker epoch that the leader saw (KIP-903). Otherwise an old fetch could return a broker
 //! that has lost its data to the ISR.
 //!
+//! A leader drops a change that fails with INELIGIBLE_REPLICA, and then commits without the follower that it proposed.
+//! But an earlier attempt may have timed out, and still be in the network. If that could succeed later, the rejection
+//! increases the partition epoch, which Apache Kafka's controller does not do.
+//!
 //! A change that completes a reassignment may depose the sender. The controller then writes the record *and* responds
 //! with NEW_LEADER_ELECTED.
 
 use types::{ErrorCode, LeaderEpoch, NodeId, Uuid};
 
 use super::draft::Draft;
+use super::fitness::{FitnessReports, Replicas};
 use crate::Refusal;
 use crate::image::{LeaderRecoveryState, NO_LEADER_CHANGE, PartitionRegistration, Topic};
 
@@ -125,8 +130,17 @@ fn alter_one(
 
     check_epochs(sender, partition, wanted)?;
     let recovery_state = check_set(partition, wanted)?;
-    check_members(draft, partition, wanted)?;
-    check_broker_health(draft, &topic, partition, wanted)?;
+    let eligibility =
+        check_members(draft, partition, wanted).and_then(|()| check_broker_health(draft, &topic, partition, wanted));
+    if let Err(refusal) = eligibility {
+        if may_succeed_later(draft, &topic, partition, wanted) && !types::canary::planted("rejection-not-final") {
+            let mut change = draft.change(&topic, wanted.partition, partition);
+            change.bumps_partition_epoch = true;
+            let record = change.into_record();
+            draft.push_partition_change(record);
+        }
+        return Err(refusal);
+    }
 
     // Building the record also completes a reassignment whose new replicas are in sync, and then elects a leader if
     // needed. There is no record if nothing changes.
@@ -225,6 +239,25 @@ fn check_set(partition: &PartitionRegistration, wanted: &NewPartitionState) -> R
     Ok(recovery_state)
 }
 
+/// Could a rejected request succeed later, in the same partition epoch and with the same broker epochs? It could once
+/// its new member is unfenced or fit again. Every other obstacle ends only with a change of one of those epochs.
+fn may_succeed_later(
+    draft: &Draft<'_>,
+    topic: &Topic,
+    partition: &PartitionRegistration,
+    wanted: &NewPartitionState,
+) -> bool {
+    let image = draft.image();
+    let is_fenced = |id| image.broker(id).is_some_and(|broker| broker.fenced);
+    // Any other leader proposes an unfit follower again after each fetch, which would flood the metadata log.
+    let leader_knows_fitness =
+        image.broker(partition.leader).is_some_and(|leader| leader.features.contains(&FitnessReports::feature()));
+    let replicas = Replicas::of(draft, topic, partition);
+
+    let mut joining = wanted.isr.iter().map(|member| member.broker_id).filter(|id| !partition.isr.contains(id));
+    joining.any(|id| is_fenced(id) || leader_knows_fitness && replicas.is_stopped(id))
+}
+
 /// A broker with a hung disk or stale metadata may join only an ISR that is too small without it.
 fn check_broker_health(
     draft: &Draft<'_>,
@@ -233,7 +266,7 @@ fn check_broker_health(
     wanted: &NewPartitionState,
 ) -> Result<(), Refusal> {
     // `is_stopped` is true for a replica whose broker reports one of those two problems, unless it only suspects it.
-    let replicas = super::fitness::Replicas::of(draft, topic, partition);
+    let replicas = Replicas::of(draft, topic, partition);
     let mut joining = wanted.isr.iter().map(|member| member.broker_id).filter(|id| !partition.isr.contains(id));
     match joining.find(|&id| replicas.is_stopped(id)) {
         Some(id) if partition.isr.len() >= draft.min_in_sync_replicas(topic, partition) => {
