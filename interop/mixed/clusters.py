@@ -3,11 +3,13 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from typing import Any
 
 from harness import protocol
 from harness.environment import Kind
 from harness.expectations import expect_equal
-from harness.waiting import eventually
+from harness.waiting import TIMEOUT_SECONDS, eventually
+from mixed.members import vltava
 from mixed.nodes import MixedNode, is_full
 from mixed.steps import Steps
 
@@ -66,7 +68,8 @@ def all_steps(steps: Steps) -> None:
 def mixed_quorum(steps: Steps) -> None:
     """A dynamic quorum of one Apache Kafka voter and two Vltava voters. First Vltava leads, then Apache Kafka."""
     kafka, *ours = steps.controllers
-    quorum = bootstrap_servers(steps.controllers)
+    # The cluster begins without Apache Kafka's voter.
+    quorum = bootstrap_servers(steps.controllers) + "\nvltava.quorum.unanimous.bootstrap=false"
     voters = zip(steps.controllers, DIRECTORY_IDS, strict=True)
     flags = ["--initial-controllers", ",".join(f"{one.id}@{one.controller}:{uuid}" for one, uuid in voters)]
     for controller in steps.controllers:
@@ -86,6 +89,39 @@ def mixed_quorum(steps: Steps) -> None:
     steps.rebalance()
     steps.clients()
     steps.faults(steps.vltava)
+    change_voters(steps, kafka, stopped)
+
+
+def change_voters(steps: Steps, kafka: MixedNode, formatted: MixedNode) -> None:
+    """`formatted` was formatted again with its initial directory id, while Apache Kafka was the leader."""
+    [other] = [controller for controller in steps.controllers if controller not in (kafka, formatted)]
+
+    def quorum(*words: object) -> dict[str, Any]:
+        return vltava("quorum", *words, "-b", steps.vltava.address, "--timeout-ms", TIMEOUT_SECONDS * 1000)
+
+    def voters() -> dict[int, str]:
+        """The directory id of each voter that has fetched from the leader."""
+        return {it["id"]: it["directory_id"] for it in quorum("describe")["voters"] if it["log_end_offset"] > 0}
+
+    everyone = {controller.id for controller in steps.controllers}
+    if formatted.kind is Kind.VLTAVA:
+        with steps.step(f"{formatted} has replaced its earlier identity"):
+            eventually("the voters", lambda: set(voters()), everyone)
+            expect_equal("it has a new directory id", voters()[formatted.id] in DIRECTORY_IDS, False)
+    with steps.step(f"{other} is killed, removed and added again"):
+        other.kill()
+        quorum("remove", other.id)
+        expect_equal("the voters", set(voters()), everyone - {other.id})
+        formatted.kill()
+        formatted.spawn()
+        other.spawn()
+        eventually("the voters", lambda: set(voters()), everyone - {other.id})
+        quorum("add", other.properties)
+    with steps.step(f"{kafka} is killed and removed"):
+        kafka.kill()
+        quorum("remove", kafka.id)
+        eventually("the voters", lambda: set(voters()), everyone - {kafka.id})
+        expect_equal("a change", protocol.set_config(steps.vltava.port, "early", "segment.ms", "86400002"), protocol.NONE)
 
 
 def hand_over(steps: Steps, kafka: MixedNode, ours: list[MixedNode]) -> MixedNode:

@@ -78,7 +78,7 @@ async fn a_duplicate_node_id_is_rejected_and_the_first_broker_continues() {
 
 #[tokio::test]
 async fn a_node_logs_the_unreachable_voters_it_waits_for() {
-    let mut cluster = combined(3).format().await;
+    let mut cluster = combined(3).set(UNANIMOUS_BOOTSTRAP, "false").format().await;
     cluster.add_node(4, Role::Broker).await;
     let missing = [2, 3].map(|id| cluster.controller_address(id).to_string());
     for id in [1, 4] {
@@ -96,7 +96,7 @@ async fn a_node_logs_the_unreachable_voters_it_waits_for() {
 
 #[tokio::test]
 async fn a_mismatched_voter_list_stops_a_controller_and_warns_a_broker() {
-    let mut cluster = separate(3, 1).format().await;
+    let mut cluster = separate(3, 1).set(UNANIMOUS_BOOTSTRAP, "false").format().await;
     let [first, second, third] = [0, 1, 2].map(|index| FIRST_CONTROLLER + index);
     let voters = [first, third].map(|id| format!("{id}@{}", cluster.controller_address(id))).join(",");
     for id in [third, 1] {

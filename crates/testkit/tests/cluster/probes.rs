@@ -60,8 +60,11 @@ async fn only_broker_with_a_full_disk_names_the_cause_and_stays_in_service() {
 #[tokio::test]
 async fn controller_is_live_without_a_quorum_and_stays_ready_when_it_loses_one() {
     let (port, [first, second]) = (free_port(), [FIRST_CONTROLLER, FIRST_CONTROLLER + 1]);
-    let mut cluster =
-        separate(3, 0).set_for(first, "vltava.metrics.listener", &format!("127.0.0.1:{port}")).format().await;
+    let mut cluster = separate(3, 0)
+        .set(UNANIMOUS_BOOTSTRAP, "false")
+        .set_for(first, "vltava.metrics.listener", &format!("127.0.0.1:{port}"))
+        .format()
+        .await;
     cluster.begin_start(first);
     wait_until("the controller is live", async || get(port, "/live").await, |it| it.starts_with(OK)).await;
     assert!(!is_ok(port, "/ready").await);
@@ -76,7 +79,7 @@ async fn controller_is_live_without_a_quorum_and_stays_ready_when_it_loses_one()
 #[tokio::test(start_paused = true)]
 async fn two_voters_with_empty_disks_wait_for_the_one_that_has_the_log() {
     testkit::simulate();
-    let mut cluster = combined(3).set("vltava.quorum.unanimous.bootstrap", "true").start().await;
+    let mut cluster = combined(3).start().await;
     create(&cluster, "t", &[1], &[]).await;
     write(&cluster, 1, "t", &["a"]).await;
     let cluster_id = cluster.cluster_id().to_owned();

@@ -116,6 +116,7 @@ async fn late_nodes_download_a_snapshot() {
         .set("metadata.max.retention.bytes", "1")
         .set("log.retention.check.interval.ms", "100")
         .set("controller.quorum.fetch.snapshot.max.bytes", "500")
+        .set(UNANIMOUS_BOOTSTRAP, "false")
         .format()
         .await;
     let (early, late) = ([FIRST_CONTROLLER, FIRST_CONTROLLER + 1], FIRST_CONTROLLER + 2);

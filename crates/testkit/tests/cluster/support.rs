@@ -33,6 +33,9 @@ pub(crate) fn combined(nodes: i32) -> ClusterBuilder {
     TestCluster::combined(nodes)
 }
 
+/// A test that begins a cluster without one of its voters sets this key to false.
+pub(crate) const UNANIMOUS_BOOTSTRAP: &str = "vltava.quorum.unanimous.bootstrap";
+
 pub(crate) fn admin(cluster: &TestCluster) -> Admin {
     Admin::new(AdminConfig::new(cluster.bootstrap_servers().as_str())).expect("a valid configuration")
 }
