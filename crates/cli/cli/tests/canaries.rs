@@ -99,6 +99,10 @@ const CANARIES: &[Canary] = &[
     ("origin-before-commit", "quorum", "quorum", "simulation::"),
     ("empty-voter-votes", "quorum", "quorum", "simulation::"),
     ("catching-up-forgotten", "quorum", "quorum", "simulation::"),
+    ("directory-id-kept", "quorum", "quorum", "simulation::"),
+    ("second-vote", "quorum", "quorum", "exploration::"),
+    ("other-origin-followed", "quorum", "quorum", "exploration::"),
+    ("directory-id-kept", "quorum", "quorum", "exploration::"),
     // Groups and transactions.
     ("assignment-before-revocation", "groups", "groups", "consumer::"),
     ("stale-commit-taken", "groups", "groups", "coordinator::"),

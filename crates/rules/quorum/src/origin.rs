@@ -189,6 +189,18 @@ impl Quorum {
             return self.step(now, input, out);
         }
 
+        // An address counts only if the right node answers there. A bootstrap server, with its negative id, can be any.
+        if let Input::Response { from, correlation, .. } = input
+            && from >= 0
+            && from != sender.node_id
+        {
+            return self.step(
+                now,
+                Input::Response { from, correlation, result: Err(ErrorCode::BrokerNotAvailable) },
+                out,
+            );
+        }
+
         // An empty replica adopts the origin of a sender that is a voter, together with its epoch, so that it never
         // spreads the epoch without the origin.
         let is_first_contact = self.log.end_offset() == 0 && sender.voters.contains(&sender.node_id);

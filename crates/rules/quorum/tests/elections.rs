@@ -563,3 +563,31 @@ fn voter_that_lost_its_log_is_not_a_candidate_until_it_has_all_committed_records
         assert_eq!(script.quorum.role(), role, "high watermark {high_watermark:?}");
     }
 }
+
+#[test]
+fn leader_that_no_voter_has_reached_lets_the_others_stand_first() {
+    let mut script = Script::fresh(&[1, 2, 3]);
+    script.elect();
+    script.pass(3_000);
+    assert_eq!(script.quorum.role(), RoleName::Resigned);
+    // Another voter stands after its fetch timeout of 2 s, and may need a second round.
+    script.pass(4_000);
+    assert_eq!(script.quorum.role(), RoleName::Resigned);
+    let lines = script.pass(2_000);
+    assert!(lines.iter().any(|line| line.starts_with("send pre-vote")), "{lines:?}");
+}
+
+#[test]
+fn answer_of_another_node_counts_as_a_failure() {
+    let mut script = Script::fresh(&[1, 2, 3]);
+    script.next_timer();
+    let summary_of = |id| {
+        let options = QuorumOptions { local: key(id), ..options(&[1, 2, 3]) };
+        Script::start(options, None, &RecoveredLog::default()).quorum.log_summary()
+    };
+    let granted = quorum::message::VoteResponse { error: ErrorCode::None, leader: hint(0, None), granted: true };
+    script.respond_with_summary(2, &summary_of(3), Ok(quorum::message::Response::Vote(granted)));
+    assert_eq!(script.quorum.role(), RoleName::Prospective);
+    let stall = script.quorum.stall().expect("there is no leader").to_string();
+    assert_eq!(stall, "voter 2 at host:9002: node 3 answers at this address; voter 3 at host:9003: does not respond");
+}

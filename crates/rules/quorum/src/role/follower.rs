@@ -443,8 +443,9 @@ impl Quorum {
                 self.reset_fetch_timer(now);
                 self.leader_needs_no_update()
             }
-            // Another change is pending, or the epoch has no committed record yet. Retry at the next membership check.
-            ErrorCode::RequestTimedOut => true,
+            // Another change is pending, the epoch has no committed record yet, or this voter has just been removed. The
+            // next membership check decides again.
+            ErrorCode::RequestTimedOut | ErrorCode::VoterNotFound => true,
             error => self.unexpected(from, error, out),
         }
     }

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use quorum::message::{
-    Address, BeginQuorumEpochRequest, FetchRequest, FetchResponse, FetchedRecords, LeaderHint, Request, Response,
-    VoteRequest, VoteResponse,
+    Address, BeginQuorumEpochRequest, FetchRequest, FetchResponse, FetchedRecords, LeaderHint, LogSummary, Request,
+    Response, VoteRequest, VoteResponse,
 };
 use quorum::{
     BatchInfo, Batches, ControlRecord, Endpoints, Input, Output, Quorum, QuorumOptions, QuorumState, RecoveredLog,
@@ -109,6 +109,14 @@ impl Script {
     pub fn respond(&mut self, from: NodeId, result: Result<Response, ErrorCode>) -> Vec<String> {
         let correlation = *self.last_sent.get(&from).expect("a request was sent to the node");
         self.step(Input::Response { from, correlation, result })
+    }
+
+    /// Like `respond`, with the summary of the node that has in fact answered.
+    pub fn respond_with_summary(&mut self, from: NodeId, sender: &LogSummary, result: Result<Response, ErrorCode>) {
+        let input = Input::Response { from, correlation: self.last_sent[&from], result };
+        let mut out = Vec::new();
+        self.quorum.step_from(Now::at_ms(self.now_ms), Some(sender), input, &mut out);
+        self.record_outputs(out);
     }
 
     pub fn respond_to_vote(&mut self, from: NodeId, granted: bool, leader: LeaderHint) -> Vec<String> {

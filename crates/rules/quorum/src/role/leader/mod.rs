@@ -209,7 +209,14 @@ impl Quorum {
             if has_lost_quorum {
                 out.push(Output::Alarm(Alarm::QuorumLost(self.election.epoch)));
             }
+            // A leader that no majority has ever reached, as with a wrong address, has the latest log and would win
+            // again. So it lets the others' fetch and election timers expire first.
+            let was_unreachable = has_lost_quorum && leader.majority_offset().is_none();
+            let pause_ms = self.options.fetch_timeout_ms + 2 * self.options.election_timeout_ms;
             self.become_resigned(now, successors, out);
+            if was_unreachable && let Role::Resigned(resigned) = &mut self.role {
+                resigned.election_deadline += Duration::from_millis(pause_ms.max(0) as u64);
+            }
             return;
         }
         self.expire_change(now, out);
