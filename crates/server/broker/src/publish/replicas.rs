@@ -360,7 +360,6 @@ impl ReplicaPublisher {
                     // controller until it has fetched.
                     partition.await_first_fetch();
                 }
-                let partition = Arc::new(partition);
                 self.set_diskless(&partition, config);
                 if let Some(wal) = &self.wal {
                     // The WAL checks whether this log is outdated, because the partition was rebuilt on another disk.

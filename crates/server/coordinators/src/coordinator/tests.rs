@@ -97,7 +97,7 @@ pub(crate) fn replica(log: Arc<Log>, topic_id: Uuid, clock: &Clock, durability: 
         lease: Arc::default(),
         store: Arc::default(),
     };
-    Arc::new(Partition::new(topic_id, log, 0, Arc::new(rules), Arc::new(context)))
+    Partition::new(topic_id, log, 0, Arc::new(rules), Arc::new(context))
 }
 
 /// A marker writer that knows no other broker, and so opens no connection.

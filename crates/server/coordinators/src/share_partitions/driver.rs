@@ -369,22 +369,10 @@ impl LedPartition {
         let leader_epoch = self.leader_epoch;
         let log_epoch = truncation::epoch_before(&truncation::epochs_of(&self.partition)?, end);
         let state = ShareState { state_epoch, leader_epoch, start_offset, complete_count, log_epoch, deleted, batches };
-        self.flush_log(end).await?;
         while let Err(code) = self.shares.parts.persister.write(&self.key, state.clone()).await {
             self.before_retry(code).await?;
         }
         Ok(())
-    }
-
-    /// Makes the log as durable as the state that refers to it. After a power failure, new records would otherwise get
-    /// offsets that the group has finished.
-    async fn flush_log(&self, end: Offset) -> Result<(), ErrorCode> {
-        // `true` asks whether a write with `acks=all` would wait for an fsync.
-        if !self.partition.awaits_disk(true, self.shares.parts.clock.now_ms()) {
-            return Ok(());
-        }
-        let code = self.partition.synced(end.min(self.partition.log_end()), tasks::now() + MAX_SLEEP).await;
-        if code.is_none() { Ok(()) } else { Err(ErrorCode::KafkaStorageError) }
     }
 
     /// Pauses after an error of the share coordinator. Fails with the code for clients if a retry is useless.

@@ -42,7 +42,12 @@ impl Partition {
         }
 
         // `synced` waits until the records before `end` are fsynced. `epoch_in` is `None` once the term has ended.
-        match self.synced(end, deadline).await {
+        let code = self.synced(end, deadline).await;
+        // The producer must be able to read its records, but the thread of the fsync may not have shown them yet.
+        if self.high_watermark() < end {
+            self.show_synced_records();
+        }
+        match code {
             // After the term, other records may be at these offsets, and the fsync fails if the replica was removed.
             ErrorCode::None | ErrorCode::KafkaStorageError if self.epoch_in(term).is_none() => {
                 ErrorCode::NotLeaderOrFollower
@@ -105,10 +110,7 @@ impl Partition {
     pub fn acknowledged_end(&self, term: Term) -> Option<Offset> {
         let role = self.role.lock();
         let Role::Leader(current, leader) = &*role else { return None };
-        // The disk counts if `vltava.durability` requires it for this ISR, or if a flush rule of the topic is due.
-        let needs_disk = self.context.durability.needs_sync(leader.in_sync().len())
-            || self.log.needs_sync(self.context.clock.now_ms());
-        let on_disk = if needs_disk { self.log.synced_offset() } else { Offset::MAX };
+        let on_disk = self.disk_limit(leader).unwrap_or(Offset::MAX);
         (*current == term).then_some(leader.high_watermark().min(on_disk))
     }
 

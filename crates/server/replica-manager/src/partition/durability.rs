@@ -1,4 +1,4 @@
-//! When an acknowledgement waits for the disk.
+//! When an acknowledgement waits for the disk. Readers then wait too (`high_watermark.rs`).
 //!
 //! With two or more replicas in the ISR, `acks=all` means that all of them have the records. With one, no other machine
 //! has them, so this broker fsyncs first. A log has one fsync at a time, and the requests that arrive meanwhile share
@@ -64,7 +64,7 @@ impl Partition {
     }
 
     /// Waits until the records before `end` are fsynced.
-    pub async fn synced(self: &Arc<Partition>, end: Offset, deadline: Instant) -> ErrorCode {
+    pub async fn synced(&self, end: Offset, deadline: Instant) -> ErrorCode {
         // A canary is a deliberate bug that only tests turn on.
         if self.log.synced_offset() >= end || canary::planted("acknowledged-before-sync") {
             return ErrorCode::None;
@@ -74,7 +74,7 @@ impl Partition {
     }
 
     /// The result of waiting for an fsync up to `end`. While there is none, this requests the fsync.
-    fn result_or_request_sync(self: &Arc<Partition>, end: Offset) -> Option<ErrorCode> {
+    fn result_or_request_sync(&self, end: Offset) -> Option<ErrorCode> {
         if self.log.synced_offset() >= end {
             return Some(ErrorCode::None);
         }
@@ -91,7 +91,7 @@ impl Partition {
     }
 
     /// Requests an fsync, unless the records before `end` are fsynced.
-    pub fn begin_sync_up_to(self: &Arc<Partition>, end: Offset) {
+    pub fn begin_sync_up_to(&self, end: Offset) {
         if self.log.synced_offset() < end {
             self.request_sync(end);
         }
@@ -99,10 +99,15 @@ impl Partition {
 
     /// The same for several partitions, which can then share one fsync.
     pub fn begin_syncs<'p>(wanted: impl Iterator<Item = (&'p Arc<Partition>, Offset)>) {
+        Partition::request_syncs(wanted.filter(|(partition, end)| partition.log.synced_offset() < *end));
+    }
+
+    /// Like [`Partition::request_sync`], for partitions that can share one fsync.
+    pub(super) fn request_syncs<'p>(wanted: impl Iterator<Item = (&'p Arc<Partition>, Offset)>) {
         let mut by_directory: BTreeMap<usize, Vec<Arc<Partition>>> = BTreeMap::new();
         for (partition, end) in wanted {
             // `request` returns false if the log's running fsync will start the next one.
-            if partition.log.synced_offset() < end && partition.syncs.request(end) {
+            if partition.syncs.request(end) {
                 by_directory.entry(partition.directory()).or_default().push(partition.clone());
             }
         }
@@ -113,9 +118,9 @@ impl Partition {
     }
 
     /// Starts an fsync on a blocking thread. If one is running, its end starts the next.
-    fn request_sync(self: &Arc<Partition>, end: Offset) {
+    pub(super) fn request_sync(&self, end: Offset) {
         if self.syncs.request(end) {
-            schedule(self.directory(), vec![self.clone()]);
+            schedule(self.directory(), self.this.upgrade().into_iter().collect());
         }
     }
 
@@ -133,7 +138,10 @@ impl Partition {
 
     /// Ends an fsync and wakes its waiters. Returns true if the caller must run another.
     fn finish_sync(&self) -> bool {
-        self.syncs.finish(|| self.log.synced_offset())
+        let needs_another = self.syncs.finish(|| self.log.synced_offset());
+        // This comes second, so that it covers every request that has found this fsync running.
+        self.show_synced_records();
+        needs_another
     }
 }
 
@@ -251,7 +259,9 @@ mod tests {
             lease: Arc::default(),
             store: Arc::default(),
         };
-        let partition = Arc::new(Partition::new(Uuid::ZERO, log, 0, Arc::new(rules), Arc::new(context)));
+        let partition = Partition::new(Uuid::ZERO, log, 0, Arc::new(rules), Arc::new(context));
+        // The fsyncs that the append requests must not run, so one counts as running already.
+        assert!(partition.syncs.request(0));
         let (replicas, in_sync) = (vec![1], vec![1]);
         partition.become_leader(LeaderView {
             node: 1,

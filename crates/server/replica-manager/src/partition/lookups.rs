@@ -34,7 +34,8 @@ impl Partition {
     /// Returns false while a new leader does not know what is committed, which lasts until its high watermark reaches
     /// its own epoch (KIP-207).
     pub fn knows_high_watermark(&self) -> bool {
-        self.as_leader(|leader| leader.knows_high_watermark()).unwrap_or(false)
+        // The log's high watermark can be behind the leader's, by the records that wait for their fsync.
+        self.as_leader(|leader| leader.knows_high_watermark() && self.high_watermark() >= leader.start()) == Some(true)
     }
 
     /// Finds the first record whose timestamp is at least the given one.

@@ -25,6 +25,7 @@ mod errors;
 mod features;
 mod follow;
 pub mod gaps;
+mod high_watermark;
 mod integrity;
 mod log_start;
 mod lookups;
@@ -60,8 +61,8 @@ pub use thread_handover::{Precedence, SyncTurns, Waiter, Waiters};
 pub use waiters::Watch;
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -89,6 +90,8 @@ pub struct PartitionContext {
 
 /// One replica on this node.
 pub struct Partition {
+    /// For the thread that runs an fsync.
+    this: Weak<Partition>,
     name: types::TopicPartition,
     topic_id: types::Uuid,
     log: Arc<Log>,
@@ -136,10 +139,11 @@ impl Partition {
         directory: usize,
         rules: Arc<TopicRules>,
         context: Arc<PartitionContext>,
-    ) -> Partition {
+    ) -> Arc<Partition> {
         // The leader determines a follower's log start offset, so local retention must delete nothing above it.
         log.set_follows_leader(true);
-        Partition {
+        Arc::new_cyclic(|this| Partition {
+            this: this.clone(),
             name: log.partition().clone(),
             // The records up to this offset are from earlier processes, whose checkpointed high watermark can be stale.
             truncations: truncation::Truncations::new(log.log_end_offset()),
@@ -161,7 +165,7 @@ impl Partition {
             syncs: SyncRequests::default(),
             damaged: AtomicBool::new(false),
             integrity: Mutex::default(),
-        }
+        })
     }
 
     /// The topic's configuration has changed.

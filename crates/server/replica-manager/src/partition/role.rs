@@ -108,7 +108,7 @@ impl Partition {
         }
         // A diskless topic resumes its uploads.
         self.after_election();
-        self.isr_changed();
+        self.replica_fetches.mark();
         new_term
     }
 
@@ -169,83 +169,93 @@ impl Partition {
         let Role::Leader(_, leader) = &mut *role else { return };
         let partition_epoch = leader.view().partition_epoch;
         let committed = change(leader);
-        if let Some(offset) = committed {
-            self.log.advance_high_watermark(offset);
-        }
+        let is_new_isr = leader.view().partition_epoch != partition_epoch;
+        // The size of the ISR decides whether records need an fsync.
+        let raised = (committed.is_some() || is_new_isr).then(|| self.raise_high_watermark(leader));
 
         // True once for each ISR change that the leader proposes.
         if leader.take_unsent() {
             // The receiver ends with the broker.
             let _ = self.context.isr_changes.send(self.clone());
         }
-        let is_new_isr = leader.view().partition_epoch != partition_epoch;
         // The flag makes the periodic check for lagging followers visit the partitions.
         if leader.needs_lag_check() {
             self.context.activity.lag.raise();
         }
+        let Some(raised) = raised else { return };
         // Under the lock, so that no fetch takes the partition for unchanged after a producer was acknowledged.
-        if committed.is_some() || is_new_isr {
-            self.waiters.wake();
-        }
+        self.waiters.wake();
         drop(role);
 
         if let Some(offset) = committed {
             self.commits.wake_up_to(offset);
-            // The flag tells the broker that a high watermark may have moved. The last call wakes only the followers'
-            // fetches that wait for a new high watermark.
-            self.context.activity.high_watermarks.raise();
+        }
+        // The flag tells the broker that a high watermark may have moved.
+        self.context.activity.high_watermarks.raise();
+        if is_new_isr {
+            self.replica_fetches.mark();
+        } else {
             self.replica_fetches.mark_high_watermark();
         }
-        if is_new_isr {
-            self.isr_changed();
-        }
-    }
-
-    /// Wakes the followers' fetches, and starts an fsync if this replica is the last one in the ISR.
-    fn isr_changed(self: &Arc<Partition>) {
-        self.replica_fetches.mark();
-        // Records that were acknowledged on two replicas must not stay in the memory of the last one. A new leader does
-        // not know yet how many of its records were acknowledged, so this covers the whole log. That includes a
-        // partition with one replica, which had more during a reassignment.
-        let is_last_copy = self.replicas().is_some_and(|replicas| replicas.in_sync == 1);
-        // `needs_sync(1)` is true if `acks=all` needs an fsync with an ISR of one.
-        if is_last_copy && self.context.durability.needs_sync(1) && !canary::planted("no-fsync-at-isr-shrink") {
-            self.begin_sync_up_to(self.log_end());
+        if let Some(end) = raised.unsynced_end {
+            self.request_sync(end);
         }
     }
 
     /// The leader's log has grown, so followers can fetch and the high watermark may move.
     pub fn log_has_grown(&self, readers: &Precedence) {
+        if let Some(end) = self.offer_appended(readers) {
+            self.request_sync(end);
+        }
+    }
+
+    /// The same for several partitions, which can then share one fsync.
+    pub fn logs_have_grown(partitions: &[Arc<Partition>], readers: &Precedence) {
+        let unsynced = partitions.iter().filter_map(|partition| Some((partition, partition.offer_appended(readers)?)));
+        Partition::request_syncs(unsynced);
+    }
+
+    /// Returns the offset up to which the caller must request an fsync.
+    #[inline]
+    fn offer_appended(&self, readers: &Precedence) -> Option<Offset> {
         // The file `vltava-run` lists the segments, and must follow a roll.
         self.log.record_end();
         // A diskless topic may withhold the records, and then replicates them after their upload.
-        if !self.withhold_appended() {
-            self.replicate(readers);
-        }
+        if self.withhold_appended() { None } else { self.offer_released(readers) }
     }
 
     /// Offers the followers all records that no feature withholds.
     /// If the high watermark moves, `readers` counts the woken fetches until they have run.
     pub fn replicate(&self, readers: &Precedence) {
-        let has_moved = match &mut *self.role.lock() {
+        if let Some(end) = self.offer_released(readers) {
+            self.request_sync(end);
+        }
+    }
+
+    /// Returns the offset up to which the caller must request an fsync.
+    fn offer_released(&self, readers: &Precedence) -> Option<Offset> {
+        let raised = match &mut *self.role.lock() {
             Role::Leader(_, leader) => {
                 // `released_end` is the offset up to which followers may fetch. The leader takes it as its log end.
-                leader.local_end(self.released_end(), || self.context.clock.monotonic());
-                let has_moved = self.log.advance_high_watermark(leader.high_watermark());
-                if has_moved {
+                let committed = leader.local_end(self.released_end(), || self.context.clock.monotonic());
+                let raised = self.raise_high_watermark(leader);
+                if raised.has_moved {
                     self.waiters.wake_first(readers);
-                    self.commits.wake_up_to(leader.high_watermark());
                 }
-                has_moved
+                if let Some(offset) = committed {
+                    self.commits.wake_up_to(offset);
+                }
+                raised
             }
-            Role::Follower { .. } => return,
+            Role::Follower { .. } => return None,
         };
         // The followers' fetches are woken, and the followers are behind until they have fetched.
         self.replica_fetches.mark();
         self.context.activity.lag.raise();
-        if has_moved {
+        if raised.has_moved {
             self.context.activity.high_watermarks.raise();
         }
+        raised.unsynced_end
     }
 
     /// Reads the leader's state, if this broker leads.

@@ -52,9 +52,8 @@ impl PendingWrites {
             _ => write_all(),
         }
         // Followers and consumers wake up after all writes, and so get them in one response.
-        for partition in self.partitions.drain(..) {
-            partition.log_has_grown(readers);
-        }
+        Partition::logs_have_grown(&self.partitions, readers);
+        self.partitions.clear();
         self.partitions.shrink_to(KEPT_CAPACITY);
     }
 }

@@ -18,6 +18,7 @@ mod share_elections;
 mod share_state;
 mod truncation;
 mod uncleanable;
+mod visibility;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -101,10 +101,16 @@ impl Log {
         }
     }
 
+    /// Has the topic ever had `flush.messages` or `flush.ms`? If not, a caller of `needs_sync` need not read the clock.
+    #[inline]
+    pub fn has_flush_rule(&self) -> bool {
+        self.has_flush_rule.load(Ordering::Acquire)
+    }
+
     /// Returns true if `flush.messages` or `flush.ms` requires an fsync.
     #[inline]
     pub fn needs_sync(&self, now_ms: TimestampMs) -> bool {
-        if !self.has_flush_rule.load(Ordering::Acquire) {
+        if !self.has_flush_rule() {
             return false;
         }
 

@@ -18,7 +18,15 @@ use types::{ErrorCode, NO_OFFSET, TopicPartition};
 use wire::delete_records_response::{Partition as PartitionResponse, Topic};
 use wire::{DeleteRecordsRequest, DeleteRecordsResponse};
 
+use super::pending_fsyncs;
+
 pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+    let mut ends = Vec::new();
+    for topic in &request.topics {
+        ends.extend(topic.partitions.iter().map(|asked| (&topic.name, asked.partition_index)));
+    }
+    pending_fsyncs::wait(&context, &ends).await;
+
     // The partitions whose log start offset must be made durable.
     let mut changed = Vec::new();
     let deadline = context.node.deadline_in(request.timeout_ms);

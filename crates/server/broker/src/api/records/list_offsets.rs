@@ -23,6 +23,7 @@ use wire::list_offsets_request::Partition as Asked;
 use wire::list_offsets_response::{Partition as Answer, Topic};
 use wire::{ListOffsetsRequest, ListOffsetsResponse};
 
+use super::pending_fsyncs;
 use crate::api::once::Seen;
 
 pub(super) const LATEST: TimestampMs = -1;
@@ -47,6 +48,15 @@ pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> Lis
     // replaces the usual one.
     if is_follower && let Some(response) = crate::lag::respond(&context.node, &request) {
         return response;
+    }
+
+    if request.replica_id == CONSUMER {
+        let mut ends = Vec::new();
+        for topic in &request.topics {
+            let asked = topic.partitions.iter().filter(|asked| asked.timestamp != EARLIEST);
+            ends.extend(asked.map(|asked| (&topic.name, asked.partition_index)));
+        }
+        pending_fsyncs::wait(&context, &ends).await;
     }
 
     let mut seen = Seen::default();

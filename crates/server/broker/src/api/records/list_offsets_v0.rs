@@ -15,6 +15,7 @@ use types::{ErrorCode, NO_EPOCH, Offset, Str, TimestampMs};
 use wire::{ApiKey, DecodeError, EncodeError, Message, Reader, Value, Writable, Writer, list_offsets_request};
 
 use super::list_offsets::{EARLIEST, LATEST, look_up};
+use super::pending_fsyncs;
 use crate::api::once::Seen;
 
 /// Declares structs with their codec. The generated messages have only the versions of Kafka 4.
@@ -75,6 +76,12 @@ impl wire::Request for Request {
 }
 
 pub(crate) async fn handle(context: Context, request: Request) -> Response {
+    let mut ends = Vec::new();
+    for topic in &request.topics {
+        ends.extend(topic.partitions.iter().map(|asked| (&topic.name, asked.index)));
+    }
+    pending_fsyncs::wait(&context, &ends).await;
+
     // The partitions that the request has named so far, by topic.
     let mut seen = Seen::default();
     let mut topics = Vec::with_capacity(request.topics.len());

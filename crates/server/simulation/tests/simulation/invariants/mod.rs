@@ -32,6 +32,7 @@
 //! | B6 | healing replaces a replica that is not working |
 //! | B7 | a move that can wait starts only while the partition's replicas are in sync |
 //! | D2 | with `vltava.durability=synced`, a follower acknowledges only what it has fsynced |
+//! | D13 | where `acks=all` waits for the leader's fsync, no reader can get a record before that fsync |
 //!
 //! P1 and P2 mean that no election loses a committed record. The only exception is a topic in which the operator has
 //! turned unclean elections on or asked for one.

@@ -1,13 +1,13 @@
 //! The invariants of the partitions' replicas.
 //!
-//! A record counts as committed here once a leader could acknowledge it. Where that takes an fsync, consumers can see
-//! the record earlier, and a power cut may still take it.
+//! A record counts as committed here once a reader can get it: consumers, share groups, mirrors and ListOffsets all
+//! stop at the log's high watermark. So P1, P2 and P5 also fail if a power cut removes a record that was visible.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use broker_state::node::Node;
-use replica_manager::partition::Partition;
+use replica_manager::partition::{Durability, Partition};
 use replication::Leader;
 use types::{LeaderEpoch, NodeId, Offset, Uuid};
 
@@ -25,6 +25,7 @@ pub(super) struct Replicas {
     leaders: BTreeMap<(Key, LeaderEpoch), NodeId>,
     /// The replicas of the running processes.
     seen: BTreeMap<NodeId, Vec<Seen>>,
+    durability: BTreeMap<NodeId, Durability>,
     pub(super) corrupt: BTreeSet<NodeId>,
     pub(super) accepted_loss: BTreeSet<Uuid>,
 }
@@ -33,6 +34,8 @@ pub(super) struct Replicas {
 struct Seen {
     partition: Weak<Partition>,
     log_end: Offset,
+    /// The end of what readers can get, and whether `acks=all` needed the leader's fsync then.
+    visible: Option<(Offset, bool)>,
     /// Its batches before this offset were compared with the committed ones.
     compared: Offset,
     led: Option<Progress>,
@@ -44,15 +47,21 @@ struct Progress {
     epoch: LeaderEpoch,
     partition_epoch: i32,
     high_watermark: Offset,
-    /// The end of what the leader can acknowledge.
+    /// The end of what no fault of the scripts may remove.
     committed: Offset,
     log_end: Offset,
     sum_of_followers: Offset,
     has_pending_change: bool,
+    /// `acks=all` waits for its fsync.
+    needs_fsync: bool,
 }
 
 fn key_of(partition: &Partition) -> Key {
     (partition.topic_id(), partition.number())
+}
+
+fn durability_of(node: &Node) -> Durability {
+    Durability::named(node.settings.get_str("vltava.durability"))
 }
 
 impl Replicas {
@@ -63,6 +72,7 @@ impl Replicas {
             committed: BTreeMap::new(),
             leaders: BTreeMap::new(),
             seen: BTreeMap::new(),
+            durability: BTreeMap::new(),
             corrupt: BTreeSet::new(),
             accepted_loss: BTreeSet::new(),
         }
@@ -70,6 +80,7 @@ impl Replicas {
 
     pub(super) fn forget(&mut self, id: NodeId) {
         self.seen.remove(&id);
+        self.durability.remove(&id);
     }
 
     pub(super) fn forget_records(&mut self, topic: Uuid, from: Offset) {
@@ -86,6 +97,7 @@ impl Replicas {
         if has_new_image {
             replicas = list_replicas(node, replicas);
         }
+        let durability = *self.durability.entry(node.id).or_insert_with(|| durability_of(node));
         for seen in &mut replicas {
             let Some(partition) = seen.partition.upgrade() else { continue };
             if self.accepted_loss.contains(&partition.topic_id()) {
@@ -113,7 +125,8 @@ impl Replicas {
             if std::mem::replace(&mut seen.log_end, log_end) > log_end {
                 self.history.lock().sometimes("a follower truncated its log");
             }
-            let progress = partition.as_leader(|leader| self.progress(&partition, leader, log_end));
+            let progress = partition.as_leader(|leader| progress(&partition, leader, log_end, durability));
+            check_visible(id, &partition, seen, progress.is_some_and(|it| it.needs_fsync));
             let before = std::mem::replace(&mut seen.led, progress);
             let Some(progress) = progress.filter(|&progress| Some(progress) != before) else { continue };
             let leader = partition.as_leader(Leader::clone).expect("it leads");
@@ -122,20 +135,6 @@ impl Replicas {
             self.check_followers(machines, &partition, &leader, progress);
         }
         self.seen.insert(node.id, replicas);
-    }
-
-    fn progress(&self, partition: &Partition, leader: &Leader, log_end: Offset) -> Progress {
-        let needs_fsync = self.is_synced || leader.view().replicas.len() == 1;
-        let on_disk = if needs_fsync { partition.log().synced_offset() } else { Offset::MAX };
-        Progress {
-            epoch: leader.epoch(),
-            partition_epoch: leader.view().partition_epoch,
-            high_watermark: leader.high_watermark(),
-            committed: leader.high_watermark().min(on_disk),
-            log_end,
-            sum_of_followers: leader.followers().iter().map(|follower| follower.log_end).sum(),
-            has_pending_change: leader.pending_change().is_some(),
-        }
     }
 
     fn check_leader(&mut self, partition: &Partition, leader: &Leader, before: Option<Progress>, now: Progress) {
@@ -213,6 +212,40 @@ impl Replicas {
     }
 }
 
+fn progress(partition: &Partition, leader: &Leader, log_end: Offset, durability: Durability) -> Progress {
+    // As in Kafka, a sole replica then shows and acknowledges records that are only in its memory.
+    let is_in_memory = durability == Durability::Kafka && leader.view().replicas.len() == 1;
+    let on_disk = if is_in_memory { partition.log().synced_offset() } else { Offset::MAX };
+    Progress {
+        epoch: leader.epoch(),
+        partition_epoch: leader.view().partition_epoch,
+        high_watermark: leader.high_watermark(),
+        // An empty log's own high watermark is its start offset, which the followers may not have reached.
+        committed: partition.high_watermark().min(leader.high_watermark()).min(on_disk),
+        log_end,
+        sum_of_followers: leader.followers().iter().map(|follower| follower.log_end).sum(),
+        has_pending_change: leader.pending_change().is_some(),
+        needs_fsync: match durability {
+            Durability::ReplicatedOrSynced => leader.in_sync().len() == 1,
+            Durability::Synced => true,
+            Durability::Kafka => false,
+        },
+    }
+}
+
+/// Checks D13. Records that became visible on two machines stay so when the ISR shrinks, so only a rise counts.
+fn check_visible(id: NodeId, partition: &Partition, seen: &mut Seen, needs_fsync: bool) {
+    let visible = partition.high_watermark();
+    let Some((before, needed_fsync)) = seen.visible.replace((visible, needs_fsync)) else { return };
+    if !needed_fsync || !needs_fsync || visible <= before {
+        return;
+    }
+    let on_disk = partition.log().synced_offset();
+    if visible > on_disk.max(partition.log_start()) {
+        violated(format!("D13: broker {id} shows {partition} up to {visible}, and has fsynced it up to {on_disk}"));
+    }
+}
+
 /// The replicas of a node after a new image, which must assign them to it.
 fn list_replicas(node: &Node, mut before: Vec<Seen>) -> Vec<Seen> {
     let (id, image) = (node.id, node.cluster.image());
@@ -225,7 +258,7 @@ fn list_replicas(node: &Node, mut before: Vec<Seen>) -> Vec<Seen> {
             violated(format!("C5: broker {id} keeps {partition}, which is not assigned to it"));
         }
         let known = before.iter().position(|seen| seen.partition.as_ptr() == Arc::as_ptr(&partition));
-        let new = || Seen { partition: Arc::downgrade(&partition), log_end: 0, compared: 0, led: None };
+        let new = || Seen { partition: Arc::downgrade(&partition), log_end: 0, visible: None, compared: 0, led: None };
         known.map_or_else(new, |index| before.swap_remove(index))
     };
     node.all_partitions().into_iter().map(list).collect()

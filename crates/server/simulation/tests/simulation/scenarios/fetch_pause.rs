@@ -5,7 +5,8 @@ use super::*;
 
 /// Writes a record to each of `active` partitions and fetches them, ten times. Returns the virtual time that this took.
 fn run(max_pause_ms: &'static str, active: i32) -> Duration {
-    let settings = vec![("vltava.fetch.pause.max.ms", max_pause_ms)];
+    // No fsync delays the records, so each fetch finds all of them.
+    let settings = vec![("vltava.fetch.pause.max.ms", max_pause_ms), ("vltava.durability", "kafka")];
     let mut world = World::new(&Shape { settings, breaks: 0, ..Shape::single(1) });
     world.outages.is_directed = true;
     world.settle();

@@ -440,7 +440,7 @@ fn share_fetch_is_throttled_and_counted() {
 }
 
 #[test]
-fn share_state_waits_for_the_fsync_of_its_records() {
+fn member_gets_a_record_only_after_its_fsync() {
     let (world, mut member) = (&mut queue(&[], &[]), Member::new("one", A));
     world.reassign(&[A]);
     assert_eq!(member.fetch(world, &[]), "");
@@ -448,8 +448,8 @@ fn share_state_waits_for_the_fsync_of_its_records() {
     let mut client = world.client("producer");
     world.complete(async move { client.ask(11, &request).await }).unwrap();
     let log = world.replica(A).unwrap().log().clone();
-    assert_eq!((member.fetch(world, &[]), log.synced_offset()), ("2-2#1".to_owned(), 2));
-    assert_eq!((member.fetch(world, &[(2, Accept)]), log.synced_offset()), (String::new(), 3));
+    assert_eq!((member.fetch(world, &[]), log.synced_offset()), ("2-2#1".to_owned(), 3));
+    assert_eq!(member.fetch(world, &[(2, Accept)]), "");
 }
 
 #[test]
