@@ -36,6 +36,9 @@ pub(super) struct Thresholds {
     /// The time without a need after which the partitions are merged. It doubles up to `max_quiet`.
     min_quiet: Duration,
     max_quiet: Duration,
+    /// A quick response shows for this long that the leader is near. A machine that is short of CPU can delay all
+    /// responses for much longer than it takes to probe, and a leader seldom moves.
+    stays_near: Duration,
 }
 
 impl Thresholds {
@@ -43,9 +46,14 @@ impl Thresholds {
         burst_bytes: 4 << 20,
         min_quiet: Duration::from_secs(60),
         max_quiet: Duration::from_secs(16 * 60),
+        stays_near: Duration::from_secs(10 * 60),
     };
-    pub(super) const SIMULATED: Thresholds =
-        Thresholds { burst_bytes: 512, min_quiet: Duration::from_secs(2), max_quiet: Duration::from_secs(8) };
+    pub(super) const SIMULATED: Thresholds = Thresholds {
+        burst_bytes: 512,
+        min_quiet: Duration::from_secs(2),
+        max_quiet: Duration::from_secs(8),
+        stays_near: Duration::from_secs(2),
+    };
 }
 
 /// One fetch, from its planning to the append of its response.
@@ -153,7 +161,7 @@ impl Scaler {
 
         let is_burst = self.burst.note(u64::from(weight) * round.bytes as u64, self.thresholds.burst_bytes, now);
         let is_busy = self.work.note(weight * work, now);
-        let is_distant = self.distance.note(round, now);
+        let is_distant = self.distance.note(round, self.thresholds.stays_near, now);
 
         if round.is_behind {
             Some(Need::CatchUp)
@@ -223,15 +231,22 @@ impl WorkMeter {
 #[derive(Debug, Default)]
 struct DistanceMeter {
     slow_probes: u32,
+    near_until: Duration,
     next_probe: Duration,
 }
 
 impl DistanceMeter {
     /// Returns true if the leader is distant.
-    fn note(&mut self, round: &Round, now: Duration) -> bool {
+    fn note(&mut self, round: &Round, stays_near: Duration, now: Duration) -> bool {
         if round.wait < LONG_ROUND_TRIP {
             self.slow_probes = 0;
-            self.next_probe = now + NEAR_PROBE_INTERVAL;
+            self.near_until = now + stays_near;
+        }
+        if now < self.near_until {
+            // Only a probe or a quick response postpones the next probe, or parked fetches would do so for ever.
+            if round.is_probe || round.wait < LONG_ROUND_TRIP {
+                self.next_probe = now + NEAR_PROBE_INTERVAL;
+            }
         } else if round.is_probe {
             self.slow_probes = self.slow_probes.saturating_add(1);
         }
@@ -398,8 +413,6 @@ mod tests {
     fn distant_leader_keeps_all_fetchers_even_when_idle_until_it_is_near_again() {
         for round_trip in [2, 5, 50].map(Duration::from_millis) {
             let mut follower = Follower::new(Thresholds::REAL);
-            follower.run(LIGHT, SECOND);
-
             let distant = Load { round_trip, ..LIGHT };
             let spread_after = follower.expect(Change::Spread(Need::Distance), distant, 100 * SECOND);
             assert!(spread_after < 2 * SECOND, "{round_trip:?}: {spread_after:?}");
@@ -411,6 +424,20 @@ mod tests {
 
             follower.expect(Change::Merge, LIGHT, 100 * SECOND);
         }
+    }
+
+    #[test]
+    fn near_leader_keeps_one_fetcher_while_cpu_is_short_and_counts_as_distant_after_ten_slow_minutes() {
+        let mut follower = Follower::new(Thresholds::REAL);
+        let starved = Load { round_trip: Duration::from_millis(6), ..LIGHT };
+        for _ in 0..5 {
+            assert_eq!(follower.run(LIGHT, 2 * SECOND), []);
+            assert_eq!(follower.run(starved, 300 * SECOND), []);
+        }
+
+        follower.run(LIGHT, 2 * SECOND);
+        let spread_after = follower.expect(Change::Spread(Need::Distance), starved, 700 * SECOND);
+        assert!((598..=602).contains(&spread_after.as_secs()), "{spread_after:?}");
     }
 
     #[test]
