@@ -10,8 +10,8 @@
 //! | [`Completeness::Intact`] | the replicas on unfenced brokers, and in some cases a second log |
 //! | neither | every replica that could hold more |
 //!
-//! With three or more replicas, a single intact log waits for a second one if `min.insync.replicas` is above 1, or if
-//! its machine has restarted.
+//! A single intact log waits for a second one if its machine has restarted. With three or more replicas, it also waits
+//! if `min.insync.replicas` is above 1.
 //!
 //! Without a complete or intact replica, an operator must decide in three cases. Every replica that was given all
 //! committed records (`image/holders.rs`) has a new disk or is unregistered. Or `min.insync.replicas` replicas have new
@@ -548,8 +548,8 @@ impl<'c> Comparison<'c> {
         // No report is due here, so an active broker is unknown only because its log is unreadable or partial.
         let has_unreadable = self.unknown.iter().any(|broker| broker.is_active());
         // One log waits for a second if it could not accept writes alone, or if its disk may have been restored.
-        let needs_second = |replica: &Known<'_>| self.min_in_sync > 1 || replica.has_rebooted;
-        let is_alone = matches!(&self.known[..], [only] if needs_second(only)) && self.candidates.replicas.len() > 2;
+        let needs_partner = self.min_in_sync > 1 && self.candidates.replicas.len() > 2;
+        let is_alone = matches!(&self.known[..], [only] if needs_partner || only.has_rebooted);
         let knows_committed_records = self.known.iter().any(Known::has_committed_records)
             && (!has_unreadable || self.is_confirmed())
             && !is_alone;

@@ -257,6 +257,28 @@ fn one_synced_log_waits_for_a_second_after_a_power_cut_and_further_restarts() {
 }
 
 #[test]
+fn restored_snapshot_of_one_of_two_replicas_waits_for_the_other() {
+    let mut world = cluster(&Shape { is_synced: true, ..shape(1) }, &[A, B], &[]);
+    world.write(A, "one");
+    let (disk, directory) = (world.machine(A).simulated.disk(), Path::new(LOG_DIR));
+    let snapshot = Backup::of(&disk, directory);
+    ["two", "three"].into_iter().for_each(|value| world.write(A, value));
+    kill_all(&mut world);
+    world.lose_power(A);
+    // The files of a simulated disk have no identity, so a copy of them looks like a block-level snapshot.
+    snapshot.restore(&disk, directory, &[]);
+    world.forget_disk(A);
+
+    world.restart(A);
+    assert!(world.machine(A).node().unwrap().directories.at(0).unwrap().previous_run().unwrap().is_intact);
+    world.run_for(20_000);
+    assert!(!world.registration().has_leader(), "P1: the snapshot leads");
+    [B, C].into_iter().for_each(|broker| world.restart(broker));
+    world.settle();
+    assert_all_records(&mut world);
+}
+
+#[test]
 fn replica_that_lacks_a_closed_segment_is_fetched_again() {
     for (base_offset, is_killed, is_emptied) in
         [(0, false, false), (1, false, true), (0, true, true), (1, true, false), (0, true, false)]
