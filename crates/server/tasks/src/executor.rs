@@ -25,6 +25,31 @@ pub const CLIENTS: Owner = 0;
 const QUICK_US: u64 = 3_000;
 const SLOW_US: u64 = 300_000;
 
+/// How fast a machine's clock runs, in millionths of the executor's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClockRate(pub u32);
+
+impl ClockRate {
+    pub const EXACT: ClockRate = ClockRate(1_000_000);
+
+    /// What the machine's clock shows at this time of the executor. Both start at zero.
+    pub fn own_time(self, time: Duration) -> Duration {
+        if self == ClockRate::EXACT {
+            return time;
+        }
+        Duration::from_nanos((time.as_nanos() * u128::from(self.0) / u128::from(ClockRate::EXACT.0)) as u64)
+    }
+
+    /// The executor's first time at which the machine's clock shows at least this one.
+    fn executor_time(self, own: Duration) -> Duration {
+        if self == ClockRate::EXACT {
+            return own;
+        }
+        let nanos = (own.as_nanos() * u128::from(ClockRate::EXACT.0)).div_ceil(u128::from(self.0));
+        Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+    }
+}
+
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 type Work = Box<dyn FnOnce() + Send>;
 
@@ -55,6 +80,8 @@ struct State {
     isolated: BTreeSet<u64>,
     /// Event loops that take no step before the given time.
     stalled: BTreeMap<(Owner, String), Duration>,
+    /// The owners whose clocks are not exact.
+    clock_rates: BTreeMap<Owner, ClockRate>,
     /// The owner of the task or blocking work that ran last.
     last: Owner,
 }
@@ -75,6 +102,7 @@ thread_local! {
 pub struct Here {
     shared: Arc<Shared>,
     owner: Owner,
+    clock_rate: ClockRate,
     is_isolated: bool,
 }
 
@@ -116,11 +144,11 @@ fn beginning() -> Instant {
 
 impl Here {
     pub fn now(&self) -> Instant {
-        beginning() + self.shared.clock.monotonic()
+        beginning() + self.clock_rate.own_time(self.shared.clock.monotonic())
     }
 
     pub fn sleep_until(&self, deadline: Instant) -> Sleep {
-        let due = deadline.saturating_duration_since(beginning());
+        let due = self.clock_rate.executor_time(deadline.saturating_duration_since(beginning()));
         Sleep { shared: self.shared.clone(), due, timer: None }
     }
 
@@ -170,6 +198,10 @@ impl State {
         self.next += 1;
         self.next
     }
+
+    fn clock_rate(&self, owner: Owner) -> ClockRate {
+        self.clock_rates.get(&owner).copied().unwrap_or(ClockRate::EXACT)
+    }
 }
 
 /// Waits until a point in virtual time.
@@ -217,6 +249,7 @@ impl Executor {
             hung: BTreeMap::new(),
             isolated: BTreeSet::new(),
             stalled: BTreeMap::new(),
+            clock_rates: BTreeMap::new(),
             last: CLIENTS,
         };
         Executor(Arc::new(Shared { clock, state: Mutex::new(state) }))
@@ -225,11 +258,17 @@ impl Executor {
     /// From here on, until the result is dropped, this thread works for this owner.
     /// Its tasks are not isolated, so a hung disk can block them.
     pub fn enter(&self, owner: Owner) -> Inside {
-        self.enter_thread(owner, false)
+        let clock_rate = self.0.state.lock().clock_rate(owner);
+        self.enter_thread(owner, clock_rate, false)
     }
 
-    fn enter_thread(&self, owner: Owner, is_isolated: bool) -> Inside {
-        let here = Here { shared: self.0.clone(), owner, is_isolated };
+    /// Makes the timers of an owner that has not run yet follow a clock of this rate.
+    pub fn set_clock_rate(&self, owner: Owner, rate: ClockRate) {
+        self.0.state.lock().clock_rates.insert(owner, rate);
+    }
+
+    fn enter_thread(&self, owner: Owner, clock_rate: ClockRate, is_isolated: bool) -> Inside {
+        let here = Here { shared: self.0.clone(), owner, clock_rate, is_isolated };
         Inside(HERE.with_borrow_mut(|before| before.replace(here)))
     }
 
@@ -237,7 +276,7 @@ impl Executor {
     /// A task that cannot run, because its owner is paused or hung, is set aside until `resume` or `thaw`. That also
     /// counts as a step.
     pub fn step(&self) -> bool {
-        let (id, owner, is_isolated, mut task) = {
+        let (id, owner, clock_rate, is_isolated, mut task) = {
             let mut state = self.0.state.lock();
             let count = state.ready.len() as u64;
             if count == 0 {
@@ -263,11 +302,11 @@ impl Executor {
             state.last = *owner;
             // The slot is empty only while the task is being polled.
             let Some(task) = task.take() else { return true };
-            (id, *owner, is_isolated, task)
+            (id, state.last, state.clock_rate(state.last), is_isolated, task)
         };
 
         // Poll without the lock, because the task may spawn or wake others.
-        let _inside = self.enter_thread(owner, is_isolated);
+        let _inside = self.enter_thread(owner, clock_rate, is_isolated);
         let waker = Waker::from(Arc::new(WakeTask { task: id, shared: self.0.clone() }));
         let done = task.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
 

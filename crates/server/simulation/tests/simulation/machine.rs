@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use broker::parts::{Assembled, Process, assemble, listener_security};
 use broker::{ServerOptions, StartError};
@@ -13,7 +14,7 @@ use parking_lot::Mutex;
 use replica_manager::memory::Memory;
 use runtime::{Clock, Random, SimulatedDisk};
 use simulation::{Dialer, Ports};
-use tasks::executor::{Executor, Owner};
+use tasks::executor::{ClockRate, Executor, Owner};
 use tokio_util::sync::CancellationToken;
 use types::NodeId;
 
@@ -33,6 +34,7 @@ pub(super) fn node_of_owner(owner: Owner) -> NodeId {
 pub(super) struct Machine {
     pub(super) id: NodeId,
     pub(super) clock: Clock,
+    clock_rate: ClockRate,
     pub(super) simulated: SimulatedDisk,
     /// The owner of the latest process.
     pub(super) owner: Owner,
@@ -73,8 +75,21 @@ impl Machine {
         let simulated = SimulatedDisk::new(seed);
         shape.format_of(id).run(&simulated.disk(), &settings, &clock).expect("an empty disk can be formatted");
         let owner = id as Owner * OWNERS_PER_NODE;
-        let workers = shape.workers;
-        Machine { id, clock, simulated, owner, executor, network, bucket, settings, workers, seed, run: None }
+        let (workers, clock_rate) = (shape.workers, shape.clock_rate_of(id));
+        Machine {
+            id,
+            clock,
+            clock_rate,
+            simulated,
+            owner,
+            executor,
+            network,
+            bucket,
+            settings,
+            workers,
+            seed,
+            run: None,
+        }
     }
 
     /// Replaces the disk of a machine on which nothing runs with an empty, formatted one.
@@ -96,9 +111,14 @@ impl Machine {
         self.run.as_ref().map(|run| &run.node)
     }
 
-    /// Is the link to another machine cut in at least one direction?
-    pub(super) fn is_cut_from(&self, other: NodeId) -> bool {
-        self.network.cut_until(self.id, other).max(self.network.cut_until(other, self.id)) > self.clock.monotonic()
+    /// Advances the machine's clock from one true time to another.
+    pub(super) fn advance_clock(&self, from: Duration, to: Duration) {
+        self.clock.advance(self.clock_rate.own_time(to) - self.clock_rate.own_time(from));
+    }
+
+    /// Is the link to another machine cut in at least one direction, at this true time?
+    pub(super) fn is_cut_from(&self, other: NodeId, now: Duration) -> bool {
+        self.network.cut_until(self.id, other).max(self.network.cut_until(other, self.id)) > now
     }
 
     /// Whether the process has joined the cluster and is not shutting down.
@@ -111,6 +131,7 @@ impl Machine {
     pub(super) fn start(&mut self) -> Result<(), StartError> {
         assert!(self.run.is_none(), "a node runs already");
         self.owner += 1;
+        self.executor.set_clock_rate(self.owner, self.clock_rate);
         let _node = self.executor.enter(self.owner);
         let settings = Arc::new(self.settings.clone());
         let options = ServerOptions {

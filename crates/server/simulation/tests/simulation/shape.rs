@@ -3,6 +3,7 @@
 use config::Settings;
 use metadata_files::format::Format;
 use runtime::Random;
+use tasks::executor::ClockRate;
 use types::{NodeId, Uuid};
 
 use super::network::{BROKER_PORT, CONTROLLER_PORT};
@@ -11,6 +12,8 @@ use super::network::{BROKER_PORT, CONTROLLER_PORT};
 pub(super) const INTERNAL_PARTITIONS: usize = 2;
 pub(super) const LOG_DIR: &str = "/data";
 pub(super) const METADATA_DIR: &str = "__cluster_metadata-0";
+/// The error of a clock that the leases tolerate, in millionths.
+const MAX_DRIFT: u32 = 10_000;
 /// An arbitrary valid cluster id.
 const CLUSTER: &str = "c2ltdWxhdGlvbi1vZi1hbg";
 
@@ -68,6 +71,8 @@ pub(super) struct Shape {
     pub(super) breaks: u64,
     /// The worker threads that the brokers assume, which limit the number of their fetchers.
     pub(super) workers: usize,
+    /// The nodes' clocks run up to [`MAX_DRIFT`] faster or slower than the true time.
+    pub(super) has_drifting_clocks: bool,
     /// Further settings of all nodes, and of the brokers.
     pub(super) settings: Vec<(&'static str, &'static str)>,
     pub(super) broker_settings: Vec<(&'static str, &'static str)>,
@@ -87,6 +92,7 @@ impl Shape {
             release_version: None,
             breaks: [0, 10, 40][(Random::seeded(seed ^ 0x3031d).next_u64() % 3) as usize],
             workers: 1,
+            has_drifting_clocks: false,
             settings: Vec::new(),
             broker_settings: Vec::new(),
         }
@@ -106,7 +112,7 @@ impl Shape {
             settings: if below(2) == 0 { SMALL_SNAPSHOTS.to_vec() } else { Vec::new() },
             ..Shape::single(seed)
         };
-        Shape { has_auto_join: shape.has_dynamic_quorum && below(2) == 0, ..shape }
+        Shape { has_auto_join: shape.has_dynamic_quorum && below(2) == 0, has_drifting_clocks: below(2) == 0, ..shape }
     }
 
     /// A cluster of large nodes, whose number of fetchers changes with the load.
@@ -120,6 +126,17 @@ impl Shape {
 
     pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
         1..=self.controllers.iter().chain(&self.brokers).copied().max().unwrap_or(0)
+    }
+
+    /// Half of the drifting clocks are at a limit, where a lease is most at risk.
+    pub(super) fn clock_rate_of(&self, node: NodeId) -> ClockRate {
+        if !self.has_drifting_clocks {
+            return ClockRate::EXACT;
+        }
+        let random = Random::seeded(self.seed ^ 0xc10c ^ (node as u64) << 48);
+        let any = (random.next_u64() % u64::from(2 * MAX_DRIFT)) as u32;
+        let above_slowest = [0, 2 * MAX_DRIFT, any, any][(random.next_u64() % 4) as usize];
+        ClockRate(ClockRate::EXACT.0 - MAX_DRIFT + above_slowest)
     }
 
     fn list_controllers(&self, entry: impl Fn(NodeId, String) -> String) -> String {

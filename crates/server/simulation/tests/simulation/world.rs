@@ -50,7 +50,7 @@ pub(super) struct World {
     pub(super) staff: Staff,
     pub(super) random: Random,
     pub(super) outages: Outages,
-    /// The clock of the executor and the clients. Each machine has its own wall clock.
+    /// The clock of the executor and the clients. It shows the true time, and each machine has a clock of its own.
     pub(super) clock: Clock,
     pub(super) machines: Vec<Machine>,
     pub(super) invariants: Invariants,
@@ -172,13 +172,14 @@ impl World {
 
     fn advance(&self, time: Duration) {
         self.clock.advance(time);
-        self.machines.iter().for_each(|machine| machine.clock.advance(time));
+        let now = self.clock.monotonic();
+        self.machines.iter().for_each(|machine| machine.advance_clock(now - time, now));
     }
 
     fn check_changed(&mut self) {
         while let Some(id) = self.changed.pop_first() {
             if !self.misformatted.contains(&id) {
-                self.invariants.check(&self.machines, id);
+                self.invariants.check(&self.machines, id, self.clock.monotonic());
             }
         }
     }

@@ -36,15 +36,16 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    pub(super) fn check(&mut self, machines: &[Machine], node: &Node, has_new_image: bool) {
-        let (now, seen) = (node.clock.monotonic(), self.nodes.entry(node.id).or_default());
+    /// `now` is the true time, which the node's clock need not show.
+    pub(super) fn check(&mut self, machines: &[Machine], node: &Node, has_new_image: bool, now: Duration) {
+        let seen = self.nodes.entry(node.id).or_default();
         let acks = &node.detector.lease.acks;
-        let acknowledges_alone = acks.is_enabled() && acks.holds(now);
+        let acknowledges_alone = acks.is_enabled() && acks.holds(node.clock.monotonic());
         if now >= seen.last_run + MAX_LOSS {
             seen.pause = seen.last_run..now;
         }
         seen.last_run = now;
-        let is_cut_off = machines.iter().all(|it| it.id == node.id || it.is_cut_from(node.id));
+        let is_cut_off = machines.iter().all(|it| it.id == node.id || it.is_cut_from(node.id, now));
         seen.cut_off = is_cut_off.then(|| seen.cut_off.unwrap_or(now));
         let is_only_voter = || node.kraft.is_active_here() && node.kraft.status().report().voters <= 1;
         if acknowledges_alone && seen.cut_off.is_some_and(|since| now > since + MAX_LOSS) && !is_only_voter() {

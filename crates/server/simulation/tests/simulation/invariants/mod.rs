@@ -47,6 +47,7 @@ mod replicas;
 mod same_records;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use broker_state::node::Node;
 use metadata::ClusterImage;
@@ -74,12 +75,12 @@ impl Invariants {
     }
 
     /// Checks a node that has run.
-    pub(super) fn check(&mut self, machines: &[Machine], id: NodeId) {
+    pub(super) fn check(&mut self, machines: &[Machine], id: NodeId, now: Duration) {
         let Some(node) = machines[id as usize - 1].node() else { return };
         let has_new_image = self.quorum.check(node);
         self.quorum.check_snapshots(id, &machines[id as usize - 1].simulated);
         self.replicas.check(machines, node, has_new_image);
-        self.leases.check(machines, node, has_new_image);
+        self.leases.check(machines, node, has_new_image, now);
     }
 
     /// Checks a cluster that has settled.
