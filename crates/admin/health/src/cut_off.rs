@@ -2,11 +2,15 @@
 //!
 //! Such a broker rejects producers, which then find the new leaders. But it gives consumers empty responses without an
 //! error, so they stay with it until they refresh their metadata.
+//!
+//! A broker that cannot hear the controller can be in that state without being fenced. A heartbeat that still gets
+//! through unfences it, after its leaderships have moved.
 
 use std::time::Duration;
 
 use conditions::ClientImpact;
 use conditions::table::cluster::BROKER_DOWN;
+use conditions::table::nodes::CONTROLLER_FAILING;
 use types::NodeId;
 use vltava_client::Admin;
 
@@ -52,8 +56,12 @@ pub(crate) async fn read(admin: &Admin, snapshot: &Snapshot) -> Vec<NodeId> {
     listing_themselves
 }
 
-/// Corrects the finding that one of these brokers is down.
+/// Corrects the finding that one of these brokers is down, and the impact of a broker's failing requests to the
+/// controller.
 pub(crate) fn explain(cut_off: &[NodeId], finding: &mut Finding) {
+    if finding.check == CONTROLLER_FAILING.name && finding.clients == ClientImpact::Unaffected {
+        finding.clients = STALE_LEADER;
+    }
     let [id] = finding.nodes[..] else { return };
     if finding.check != BROKER_DOWN.name || !cut_off.contains(&id) {
         return;

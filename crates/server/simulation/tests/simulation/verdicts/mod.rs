@@ -233,9 +233,29 @@ impl Run {
     }
 }
 
-/// Plays a seed. Returns the violated checks with the events of the run, and adds the checks that reported an outage.
+/// Plays a seed.
 fn play(seed: u64, reported: &mut BTreeSet<&'static str>) -> Option<String> {
-    let mut shape = Shape { breaks: 0, ..Shape::cluster(seed) };
+    play_steps(Shape::cluster(seed), reported, async |run| {
+        // The first seeds have each step alone.
+        let second = (seed >= STEPS.len() as u64).then(|| run.any_of(&STEPS));
+        let pause_ms = run.random.next_u64() % PAUSE_MS * u64::from(second.is_some());
+        run.step(STEPS[(seed % STEPS.len() as u64) as usize], pause_ms + HOLD_MS).await;
+        if let Some(second) = second {
+            run.pass(pause_ms).await;
+            run.safe_stops.clear();
+            run.step(second, HOLD_MS).await;
+        }
+        assert!(seed != SAFE_STOPS_SEED || !run.safe_stops.is_empty(), "no node of a healthy cluster is safe to stop");
+    })
+}
+
+/// Returns the violated checks with the events of the run, and adds the checks that reported an outage.
+fn play_steps(
+    shape: Shape,
+    reported: &mut BTreeSet<&'static str>,
+    steps: impl AsyncFnOnce(&mut Run),
+) -> Option<String> {
+    let (seed, mut shape) = (shape.seed, Shape { breaks: 0, ..shape });
     shape.settings.extend(DEFAULT_TIMEOUTS);
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().start_paused(true).build_local(Default::default()).unwrap();
@@ -251,16 +271,7 @@ fn play(seed: u64, reported: &mut BTreeSet<&'static str>) -> Option<String> {
     // The nodes poll tokio's channels inside this future, which must not make them yield to tokio's scheduler.
     let unrecovered = runtime.block_on(tokio::task::unconstrained(async {
         run.start_clients().await;
-        // The first seeds have each step alone.
-        let second = (seed >= STEPS.len() as u64).then(|| run.any_of(&STEPS));
-        let pause_ms = run.random.next_u64() % PAUSE_MS * u64::from(second.is_some());
-        run.step(STEPS[(seed % STEPS.len() as u64) as usize], pause_ms + HOLD_MS).await;
-        if let Some(second) = second {
-            run.pass(pause_ms).await;
-            run.safe_stops.clear();
-            run.step(second, HOLD_MS).await;
-        }
-
+        steps(&mut run).await;
         run.pass(HOLD_MS).await;
         let unrecovered = run.recover().await;
         run.pass(CLIENT_RETRY.as_millis() as u64).await;
@@ -269,7 +280,6 @@ fn play(seed: u64, reported: &mut BTreeSet<&'static str>) -> Option<String> {
 
     // This ends the clients.
     drop(runtime);
-    assert!(seed != SAFE_STOPS_SEED || !run.safe_stops.is_empty(), "no node of a healthy cluster is safe to stop");
 
     let violation = run.compare_verdicts(reported).or_else(|| run.compare_safe_stops()).or(unrecovered)?;
     let history = run.world.history.lock();
@@ -306,6 +316,28 @@ fn health_agrees_with_the_clients() {
     let reported = if is_short() { run_all([0, 1, 2, 5, 9].into_iter()) } else { run_all(0..STEPS.len() as u64) };
     // Without outages, the runs would compare nothing.
     assert!(reported.contains("under-min-isr") && reported.contains("broker-unreachable"), "{reported:?}");
+}
+
+/// The controller fences the broker, and unfences it for a heartbeat that it still sends. A new controller then gives
+/// it a whole session, while its consumers get no records.
+#[test]
+fn health_reports_a_replaced_leader_that_hears_nothing_and_is_not_fenced() {
+    let shape =
+        Shape { controllers: vec![1, 2, 3], brokers: vec![4, 5, 6], has_drifting_clocks: false, ..Shape::cluster(2) };
+    let violation = play_steps(shape, &mut BTreeSet::new(), async |run| {
+        let active = run.world.active_controller().unwrap();
+        let is_unfenced = |world: &World| world.machine(active).node().unwrap().cluster.image().is_active(5);
+        run.world.partition(5, Cut::Incoming, 2 * HOLD_MS);
+        for expected in [false, true] {
+            while is_unfenced(&run.world) != expected {
+                assert!(run.now() < RECOVERY, "the broker is not fenced and unfenced");
+                run.pass(10).await;
+            }
+        }
+        run.pass(5_000).await;
+        run.world.hang_disk(active, Blocked::AllWorkers, HOLD_MS);
+    });
+    assert_eq!(violation, None);
 }
 
 #[test]
