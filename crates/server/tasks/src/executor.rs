@@ -50,7 +50,12 @@ impl ClockRate {
     }
 }
 
-type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+/// A task keeps its waker, so that a poll allocates nothing.
+struct Task {
+    future: Pin<Box<dyn Future<Output = ()> + Send>>,
+    waker: Waker,
+}
+
 type Work = Box<dyn FnOnce() + Send>;
 
 /// Runs tasks.
@@ -129,6 +134,10 @@ struct WakeTask {
 
 impl Wake for WakeTask {
     fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
         let mut state = self.shared.state.lock();
         if state.tasks.contains_key(&self.task) && !state.ready.contains(&self.task) {
             state.ready.push(self.task);
@@ -174,7 +183,8 @@ impl Here {
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut state = self.shared.state.lock();
         let id = state.next();
-        state.tasks.insert(id, (self.owner, Some(Box::pin(task))));
+        let waker = Waker::from(Arc::new(WakeTask { task: id, shared: self.shared.clone() }));
+        state.tasks.insert(id, (self.owner, Some(Task { future: Box::pin(task), waker })));
         if self.is_isolated {
             state.isolated.insert(id);
         }
@@ -215,13 +225,12 @@ impl Future for Sleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let shared = self.shared.clone();
-        if shared.clock.monotonic() >= self.due {
+        let Sleep { shared, due, timer } = &mut *self;
+        if shared.clock.monotonic() >= *due {
             return Poll::Ready(());
         }
         let mut state = shared.state.lock();
-        let due = self.due;
-        let key = *self.timer.get_or_insert_with(|| (due, state.next()));
+        let key = *timer.get_or_insert_with(|| (*due, state.next()));
         state.timers.insert(key, context.waker().clone());
         Poll::Pending
     }
@@ -307,8 +316,7 @@ impl Executor {
 
         // Poll without the lock, because the task may spawn or wake others.
         let _inside = self.enter_thread(owner, clock_rate, is_isolated);
-        let waker = Waker::from(Arc::new(WakeTask { task: id, shared: self.0.clone() }));
-        let done = task.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
+        let done = task.future.as_mut().poll(&mut Context::from_waker(&task.waker)).is_ready();
 
         let mut state = self.0.state.lock();
         match state.tasks.get_mut(&id) {
