@@ -266,6 +266,11 @@ def search(_: Run, result: Result) -> None:
     result.check([".ci/search", "--minutes", "60"])
 
 
+def models(_: Run, result: Result) -> None:
+    result.check(["cargo", "test", "-p", "metadata", "--profile", "search", "--features", "large-models",
+                  "--test", "metadata", "--", "model::", "--include-ignored", "--show-output"])
+
+
 def canaries(run: Run, result: Result) -> None:
     skipped = run.scratch / "canaries.skipped"
     tests = ["env", f"VLTAVA_SKIPPED={skipped}",
@@ -324,6 +329,7 @@ STEPS = (
     Step("pip", "pip install from the directory and from a git URL", python_package, ("streams",), When.LONG),
     Step("fuzz", "each fuzz target for 60 seconds", fuzz, ("protocol", "server"), When.LONG),
     Step("search", "the long simulations with new seeds, for an hour", search, SERVER, When.LONG),
+    Step("models", "the model checkers with large bounds", models, SERVER, When.LONG),
     Step("canaries", "injected bugs and clock jumps", canaries, SERVER, When.LONG),
     Step("macos", "compile check for macOS", elsewhere("aarch64-apple-darwin"), WHOLE_TREE, When.LONG),
     Step("arm", "compile check for Linux on ARM", elsewhere("aarch64-unknown-linux-gnu"), WHOLE_TREE, When.LONG),

@@ -16,7 +16,7 @@ jobs:
           - build unit
           - build interop
           - build examples python chart operations operator cluster peer threads
-          - build upgrade canaries
+          - build upgrade canaries models
           - format manual lint features scripts dependencies macos arm fuzz
           - quick release pip
           - packages

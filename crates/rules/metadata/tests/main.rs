@@ -9,6 +9,7 @@ mod configs;
 mod delegation_tokens;
 mod image;
 mod memory;
+mod model;
 mod partitions;
 mod passwords;
 mod replay;

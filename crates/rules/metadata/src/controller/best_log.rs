@@ -51,7 +51,7 @@ use crate::image::{BrokerRegistration, ClusterImage, FeatureRange, PartitionRegi
 const FEATURE: &str = "vltava.log.reports";
 
 /// What a replica knows about the records that it held when it was last in the ISR.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Completeness {
     /// The log is corrupt or its disk has failed. Its end offset is 0 if it is unknown.
@@ -91,7 +91,7 @@ pub enum Missing {
 }
 
 /// The log of one replica of a partition without a leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ReportedLog {
     /// The partition's leader epoch. The log does not change in it.
     pub leader_epoch: LeaderEpoch,

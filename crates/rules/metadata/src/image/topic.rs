@@ -33,7 +33,7 @@ impl Topic {
 }
 
 /// Whether the leader has recovered from an unclean election.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum LeaderRecoveryState {
     /// Nothing to recover from.
     #[default]
@@ -62,7 +62,7 @@ impl LeaderRecoveryState {
 }
 
 /// A partition's state as the controller decided it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PartitionRegistration {
     /// The brokers that hold a replica, the preferred leader first.
     pub replicas: Vec<NodeId>,
