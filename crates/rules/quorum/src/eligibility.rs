@@ -30,7 +30,10 @@ pub enum Completeness {
     /// The log is empty, and the cluster appears to be new.
     #[default]
     New,
-    /// The cluster has records, and this replica may have lost some.
+    /// The log may lack records that were acknowledged under the present directory id. Only a stopped replica has this
+    /// state: it starts as `CatchingUp`, with a new id.
+    Lost,
+    /// The cluster has records, and this node may have lost some.
     CatchingUp,
     /// This replica took part in the first election, or has caught up with a leader.
     Complete,
@@ -86,6 +89,7 @@ impl RecoveredLog {
         // Only a log with a committed batch has an origin, the checksum of its first batch.
         let had_origin = self.identity.is_some_and(|stored| stored.origin.is_some());
         options.has_lost_log
+            || self.identity.is_some_and(|stored| stored.completeness == Completeness::Lost)
             || self.committed.iter().any(|committed| committed.end_offset > self.end_offset)
             || (had_origin && self.end_offset == 0)
     }

@@ -43,12 +43,13 @@ pub struct LogIdentity {
 pub const LOG_IDENTITY_FILE: &str = "vltava-log-identity";
 
 impl LogIdentity {
-    /// The file's one line: the version 0, the origin in hexadecimal (0 if unknown), `new`, `catching-up` or `complete`,
-    /// and possibly `rejoining`.
+    /// The file's one line: the version 0, the origin in hexadecimal (0 if unknown), a word for the completeness, and
+    /// possibly `rejoining`.
     pub fn to_line(&self) -> String {
         let completeness = match self.completeness {
             Completeness::New => "new",
-            Completeness::CatchingUp => "catching-up",
+            Completeness::Lost => "catching-up",
+            Completeness::CatchingUp => "refilling",
             Completeness::Complete => "complete",
         };
         let rejoining = if self.is_rejoining { " rejoining" } else { "" };
@@ -61,7 +62,8 @@ impl LogIdentity {
         let before_rejoining = state.strip_suffix(" rejoining");
         let completeness = match before_rejoining.unwrap_or(state) {
             "new" => Completeness::New,
-            "catching-up" => Completeness::CatchingUp,
+            "catching-up" => Completeness::Lost,
+            "refilling" => Completeness::CatchingUp,
             "complete" => Completeness::Complete,
             _ => return None,
         };

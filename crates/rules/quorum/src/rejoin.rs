@@ -162,6 +162,11 @@ impl Quorum {
                 out.push(Output::Alarm(Alarm::CannotJoin(message)));
                 true
             }
+            (ErrorCode::ClusterAuthorizationFailed, _) => {
+                let reason = "its principal lacks Alter on the cluster: add the principal to super.users";
+                out.push(Output::Alarm(Alarm::CannotJoin(reason.into())));
+                true
+            }
             (error, _) => self.unexpected(from, error, out),
         }
     }

@@ -24,6 +24,8 @@ pub struct Stall {
     pub voters: Vec<(Destination, Verdict)>,
     /// Whether the voters and their addresses come from the metadata log, and not from the configuration.
     pub is_dynamic: bool,
+    /// Whether this replica's log is empty, and it therefore needs the votes of all voters.
+    pub needs_all_votes: bool,
 }
 
 /// Whether a replica stands for election, and if not, why.
@@ -79,7 +81,12 @@ impl Quorum {
             let verdict = self.verdicts.get(&voter.id).copied().unwrap_or(Verdict::Silent);
             (voter, verdict)
         };
-        Some(Stall { standing, voters: others.map(with_verdict).collect(), is_dynamic: self.membership.is_dynamic() })
+        Some(Stall {
+            standing,
+            voters: others.map(with_verdict).collect(),
+            is_dynamic: self.membership.is_dynamic(),
+            needs_all_votes: self.needs_all_votes(),
+        })
     }
 
     /// Returns true if this replica leads, or its leader has responded within the fetch timeout. An observer keeps the
@@ -143,6 +150,11 @@ impl Stall {
             parts.push("these addresses come from the metadata log, not from the configuration".to_owned());
         }
         match &self.standing {
+            Standing::Stands if self.needs_all_votes => parts.push(
+                "this voter's metadata log is empty, and a new cluster begins only when all its voters run \
+                 (vltava.quorum.unanimous.bootstrap)"
+                    .to_owned(),
+            ),
             Standing::Stands => {}
             Standing::Observes if self.voters.is_empty() => {
                 parts.push("this node's metadata log names no voters yet, and it does not vote".to_owned());

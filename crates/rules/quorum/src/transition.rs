@@ -200,13 +200,16 @@ impl Quorum {
         // A replica that must not lead cannot win its round.
         if self.abstention().is_some() {
             votes.unwinnable()
-        } else if self.log_end_offset() == 0 && self.options.unanimous_bootstrap {
-            // Any voter with records rejects an empty candidate, so voters that lost their disks cannot start a new
-            // log.
+        } else if self.needs_all_votes() {
             votes.unanimous()
         } else {
             votes
         }
+    }
+
+    /// Any voter with records rejects an empty candidate, so voters that lost their disks then cannot start a new log.
+    pub(crate) fn needs_all_votes(&self) -> bool {
+        self.log_end_offset() == 0 && self.options.unanimous_bootstrap
     }
 
     pub(crate) fn candidate_role(&mut self, now: Now) -> Role {

@@ -591,3 +591,13 @@ fn answer_of_another_node_counts_as_a_failure() {
     let stall = script.quorum.stall().expect("there is no leader").to_string();
     assert_eq!(stall, "voter 2 at host:9002: node 3 answers at this address; voter 3 at host:9003: does not respond");
 }
+
+#[test]
+fn voter_of_a_new_cluster_says_that_it_needs_all_votes() {
+    let options = QuorumOptions { unanimous_bootstrap: true, ..options(&[1, 2, 3]) };
+    let mut script = Script::start(options, None, &RecoveredLog::default());
+    script.next_timer();
+    script.respond_to_vote(2, true, hint(0, None));
+    let stall = script.quorum.stall().expect("there is no leader").to_string();
+    assert!(stall.ends_with("only when all its voters run (vltava.quorum.unanimous.bootstrap)"), "{stall}");
+}

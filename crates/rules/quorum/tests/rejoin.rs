@@ -25,10 +25,17 @@ fn controller_takes_a_new_directory_id_exactly_if_its_log_may_be_lost() {
     let new = RecoveredLog { identity: Some(LogIdentity::default()), ..RecoveredLog::default() };
     let emptied = LogIdentity { origin: Some(7), completeness: Completeness::Complete, is_rejoining: false };
     let truncated = RecoveredLog { committed: vec![EpochEnd { epoch: 1, end_offset: 4 }], ..three_records() };
+    // Release 0.3.0 wrote this while it fetched a lost log again under the old id.
+    let refetching = RecoveredLog { identity: LogIdentity::from_line("0 7 catching-up\n"), ..three_records() };
     for log in [new, formatted(&[1, 2, 3]), three_records()] {
         assert!(keeps_its_id(dynamic_options(), &log), "{log:?}");
     }
-    for log in [RecoveredLog::default(), RecoveredLog { identity: Some(emptied), ..formatted(&[1, 2, 3]) }, truncated] {
+    for log in [
+        RecoveredLog::default(),
+        RecoveredLog { identity: Some(emptied), ..formatted(&[1, 2, 3]) },
+        truncated,
+        refetching,
+    ] {
         assert!(!keeps_its_id(dynamic_options(), &log), "{log:?}");
         assert!(keeps_its_id(QuorumOptions { can_become_voter: false, ..dynamic_options() }, &log), "{log:?}");
     }

@@ -61,6 +61,9 @@ pub struct Node {
     pub cluster_id: Str,
     /// Identifies this process in its registrations.
     pub incarnation_id: Uuid,
+    /// The id of the metadata log's directory. It also serves as a secret that survives restarts, for the decoy SCRAM
+    /// salts of unknown users: only clients that may also list all users can see it.
+    pub directory_id: Uuid,
     pub settings: Arc<Settings>,
     pub clock: Clock,
     pub random: Random,
@@ -183,13 +186,6 @@ pub struct Broker {
 }
 
 impl Node {
-    /// The id of the metadata log's directory. A controller that has lost that log changes it while it starts. It also
-    /// serves as a secret that survives restarts, for the decoy SCRAM salts of unknown users: only clients that may
-    /// also list all users can see it.
-    pub fn directory_id(&self) -> Uuid {
-        self.directories.of_metadata().id()
-    }
-
     /// The broker role, for the handlers of APIs that only broker listeners serve.
     #[inline]
     pub fn broker(&self) -> &Broker {

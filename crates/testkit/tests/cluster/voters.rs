@@ -80,6 +80,8 @@ async fn controllers_that_lose_their_logs_in_turn_become_voters_again_and_keep_t
     let mut cluster = combined(3).dynamic().start().await;
     create(&cluster, "t", &[1], &[]).await;
     write(&cluster, 1, "t", &["a"]).await;
+    // A log without records has no files, so only the directory's id shows that it is not lost.
+    create(&cluster, "empty", &[1], &[]).await;
     let cluster_id = cluster.cluster_id().to_owned();
     for id in [1, 2, 3] {
         let earlier = voters(&cluster).await[&id].directory_id;
@@ -102,6 +104,8 @@ async fn controllers_that_lose_their_logs_in_turn_become_voters_again_and_keep_t
     }
     wait_for_isr(&cluster, "t", &[1]).await;
     assert_eq!(read(&cluster, "t", 1).await, ["a"]);
+    wait_for_isr(&cluster, "empty", &[1]).await;
+    write(&cluster, 1, "empty", &["b"]).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,10 +2,10 @@
 //! and the documented repair keeps every committed record that a surviving disk has.
 
 use quorum::{
-    Completeness, ControlRecord, LeaderChange, LogIdentity, LogOutline, Quorum, QuorumState, Standing, Verdict,
-    VoterSet, best_log,
+    Abstention, Completeness, ControlRecord, LeaderChange, LogIdentity, LogOutline, Quorum, QuorumState, Standing,
+    Verdict, VoterSet, best_log,
 };
-use types::NodeId;
+use types::{NodeId, Offset};
 
 use crate::script::LISTENER;
 use crate::simulation::disk::Batch;
@@ -99,17 +99,25 @@ impl World {
         let voters = quorum.voters();
         match stall.standing {
             Standing::Stands => {
-                let is_unanimous = self.plan.unanimous_bootstrap && quorum.log_end_offset() == 0;
-                let needed = if is_unanimous { voters.len() } else { voters.len() / 2 + 1 };
+                let needed = if stall.needs_all_votes { voters.len() } else { voters.len() / 2 + 1 };
                 voters.len() - stall.voters.iter().filter(objects).count() < needed
             }
             Standing::Observes => voters.get(id).is_none(),
             Standing::Succeeds(earlier) => voters.contains(&earlier) && earlier != quorum.local(),
-            Standing::Abstains(_) => true,
+            Standing::Abstains(Abstention::Behind { end, .. }) => {
+                end > self.disks[&id].end() && end.end_offset <= self.checker.committed_end().max(self.longest_log())
+            }
+            Standing::Abstains(Abstention::Empty) => self.end_offset(id) == 0 && self.longest_log() > 0,
+            // All voters run, so no other reason lasts.
+            Standing::Abstains(_) => false,
         }
     }
 
-    /// Does what `vltava quorum repair` does: one controller stops, gets the best surviving log, and continues that in
+    fn longest_log(&self) -> Offset {
+        self.ids().into_iter().map(|id| self.end_offset(id)).max().unwrap_or(0)
+    }
+
+    /// A model of `vltava quorum repair`, with its real choice of the log: one controller stops, gets the best surviving log, and continues that in
     /// a new epoch with all controllers as the voters. The other nodes keep running.
     fn repair(&mut self) {
         let ids = self.ids();

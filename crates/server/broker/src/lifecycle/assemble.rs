@@ -119,6 +119,7 @@ pub fn assemble(
         id,
         cluster_id: identity.cluster_id.as_str().into(),
         incarnation_id,
+        directory_id: opened.metadata_directory.id(),
         activity: RecentActivity::new(id, incarnation_id, &opened.metadata_directory, &clock),
         clock,
         authorization,
@@ -171,7 +172,7 @@ pub fn assemble(
         clock: node.clock.clone(),
         quorum: QuorumOptions {
             has_lost_log: identity.has_lost_metadata,
-            ..quorum_options(&node.settings, &node.cluster_id, node.directory_id(), &node.random)?
+            ..quorum_options(&node.settings, &node.cluster_id, opened.metadata_directory.voter_id(), &node.random)?
         },
         controller: ControllerOptions {
             own_incarnation_id: Some(node.incarnation_id),

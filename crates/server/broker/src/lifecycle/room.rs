@@ -112,9 +112,10 @@ fn poll_disks(node: &Node, thresholds: &SpaceThresholds) -> SpaceLevel {
 /// of the metadata log.
 fn check_presence(node: &Node) {
     for directory in node.directories.with_metadata() {
-        // `check_presence` itself takes the directory offline, and returns the reason.
+        // `check_presence` itself takes the directory offline, and returns the reason. `node.directory_id` is the id of
+        // the metadata log's directory.
         if let Some(reason) = directory.check_presence()
-            && directory.id() == node.directory_id()
+            && directory.id() == node.directory_id
         {
             node.fail(format!("{reason}; put it back, or start the node with an empty directory"));
         }

@@ -85,6 +85,12 @@ pub enum RepairError {
     /// No log has all committed records.
     #[error("{0}: move the wrong one away as docs/reference/node-failures.md describes, and repeat the repair")]
     Unrelated(#[from] UnrelatedLogs),
+    /// A controller was formatted with its initial directory id, and will take a new one when it hears of any record.
+    #[error(
+        "controller {0} was formatted as an initial voter, and has not learned yet that the cluster exists: start this \
+         node beside it for ten seconds, stop this node, and repeat the repair"
+    )]
+    FormattedAgain(NodeId),
     /// All logs are empty.
     #[error("no node has a metadata log: restore the cluster as docs/how-to/restore.md describes")]
     NoLog,
@@ -188,7 +194,10 @@ impl Repair {
 
         let node_id = self.settings.node_id();
         let controllers: Vec<_> = survey.reports().into_iter().filter(|report| report.is_controller).collect();
-        let own = voter(node_id, self.directory.id(), controller_endpoints(&self.settings));
+        if let Some(report) = controllers.iter().find(|report| is_empty_initial_voter(report)) {
+            return Err(RepairError::FormattedAgain(report.node_id));
+        }
+        let own = voter(node_id, self.directory.voter_id(), controller_endpoints(&self.settings));
         let voters = VoterSet::new(controllers.iter().map(|report| reported_voter(report)).chain([own]));
         let voters = voters.map_err(|error| match error {
             quorum::InvalidVoters::Duplicate(id) => RepairError::DuplicateNode(id),
@@ -259,6 +268,11 @@ impl Repair {
 
 fn voter(id: NodeId, directory_id: Uuid, endpoints: Endpoints) -> Voter {
     Voter { key: ReplicaKey::new(id, directory_id), endpoints, kraft_version: VersionRange::SUPPORTED }
+}
+
+fn is_empty_initial_voter(report: &QuorumReplicaReport) -> bool {
+    let is_listed = report.voters.iter().any(|voter| voter.directory_id == report.directory_id);
+    is_listed && report.logs.first().is_some_and(|own| own.end_offset == 0)
 }
 
 fn reported_voter(report: &QuorumReplicaReport) -> Voter {

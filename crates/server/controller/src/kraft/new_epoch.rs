@@ -82,11 +82,8 @@ impl NewEpoch {
 
         // If the node starts after an interrupted repair, this tells it that its log may lack records.
         if source.path != files.path || source.lost.is_some() {
-            let identity = LogIdentity {
-                origin: source.outline.origin,
-                completeness: Completeness::CatchingUp,
-                is_rejoining: false,
-            };
+            let identity =
+                LogIdentity { origin: source.outline.origin, completeness: Completeness::Lost, is_rejoining: false };
             files.write(LOG_IDENTITY_FILE, identity.to_line().as_bytes())?;
         }
         files.write(COMMITTED_FILE, &encode_committed(source.outline.committed))

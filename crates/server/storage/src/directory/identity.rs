@@ -8,7 +8,8 @@ use runtime::{Disk, Entry};
 use types::{NodeId, Uuid};
 
 use super::{LogDirectory, MetaProperties, read_meta, write_meta};
-use crate::error::DirectoryError;
+use crate::error::{DirectoryError, StorageError};
+use crate::format::properties;
 use crate::names::{self, DirectoryName};
 
 impl LogDirectory {
@@ -61,12 +62,18 @@ impl LogDirectory {
         write_meta(disk, path, cluster_id, node_id, id)
     }
 
-    /// Durably replaces the id of this open directory. A broker must not have registered the old one in this process.
-    pub fn change_id(&self, id: Uuid) -> Result<(), DirectoryError> {
-        let _update = self.meta_update.lock();
-        let meta = read_meta(&self.disk, &self.path)?.ok_or_else(|| DirectoryError::Unformatted(self.path.clone()))?;
-        write_meta(&self.disk, &self.path, &meta.cluster_id, meta.node_id, id)?;
-        *self.id.lock() = id;
+    /// The id under which the controller quorum knows this directory, its `directory.id`. It differs from
+    /// [`LogDirectory::id`] only after [`LogDirectory::change_voter_id`].
+    pub fn voter_id(&self) -> Uuid {
+        *self.voter_id.lock()
+    }
+
+    /// Durably gives this directory of `cluster_id` and `node_id` a new `directory.id`. Its replicas keep their id.
+    pub fn change_voter_id(&self, cluster_id: &str, node_id: NodeId, id: Uuid) -> Result<(), StorageError> {
+        let cluster_id = cluster_id.to_owned();
+        let meta = MetaProperties { cluster_id, node_id, directory_id: Some(id), replicas_id: Some(self.id) };
+        self.write_durably(&self.path.join(names::META), &properties::encode(&meta))?;
+        *self.voter_id.lock() = id;
         Ok(())
     }
 }

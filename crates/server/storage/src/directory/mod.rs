@@ -57,7 +57,8 @@ use checkpoints::{Kept, Written};
 pub struct LogDirectory {
     disk: Disk,
     path: PathBuf,
-    id: Mutex<Uuid>,
+    id: Uuid,
+    voter_id: Mutex<Uuid>,
     clock: Clock,
     health: Arc<Health>,
     /// The last process that used the directory, if startup has found its records.
@@ -82,8 +83,6 @@ pub struct LogDirectory {
     truncated: Mutex<BTreeMap<TopicPartition, Weak<Log>>>,
     /// The file identity of `meta.properties` when it was last read. A change shows that the file was replaced.
     meta_identity: AtomicU64,
-    /// Held while `meta.properties` is rewritten, or is compared with `id`.
-    meta_update: Mutex<()>,
     _lock: Option<Lock>,
 }
 
@@ -123,7 +122,7 @@ impl LogDirectory {
             .lock(&path.join(names::LOCK))
             .map_err(|error| DirectoryError::io("lock", path, error))?
             .ok_or_else(|| DirectoryError::Locked(path.to_owned()))?;
-        let id = match meta.directory_id {
+        let voter_id = match meta.directory_id {
             Some(id) => id,
             // Formatted by a version that did not assign directory ids.
             None => {
@@ -135,7 +134,8 @@ impl LogDirectory {
         let directory = LogDirectory {
             disk: disk.clone(),
             path: path.to_owned(),
-            id: Mutex::new(id),
+            id: meta.replicas_id.unwrap_or(voter_id),
+            voter_id: Mutex::new(voter_id),
             clock,
             health: Arc::default(),
             previous_run: OnceLock::new(),
@@ -149,7 +149,6 @@ impl LogDirectory {
             losses_update: Mutex::default(),
             truncated: Mutex::default(),
             meta_identity: AtomicU64::new(disk.file_identity(&path.join(names::META)).unwrap_or_default()),
-            meta_update: Mutex::default(),
             _lock: Some(lock),
         };
         // The reserve is a file that is deleted to free space on a full disk. This adopts one that an earlier process
@@ -163,7 +162,8 @@ impl LogDirectory {
         let directory = LogDirectory {
             disk: disk.clone(),
             path: path.to_owned(),
-            id: Mutex::new(Uuid::DIRECTORY_LOST),
+            id: Uuid::DIRECTORY_LOST,
+            voter_id: Mutex::new(Uuid::DIRECTORY_LOST),
             clock,
             health: Arc::default(),
             previous_run: OnceLock::new(),
@@ -177,16 +177,15 @@ impl LogDirectory {
             losses_update: Mutex::default(),
             truncated: Mutex::default(),
             meta_identity: AtomicU64::default(),
-            meta_update: Mutex::default(),
             _lock: None,
         };
         directory.fail(reason);
         directory
     }
 
-    /// The directory's id.
+    /// The id to which the metadata assigns the directory's replicas.
     pub fn id(&self) -> Uuid {
-        *self.id.lock()
+        self.id
     }
 
     /// The directory's path.
@@ -265,7 +264,7 @@ fn read_meta(disk: &Disk, path: &Path) -> Result<Option<MetaProperties>, Directo
 }
 
 fn write_meta(disk: &Disk, path: &Path, cluster_id: &str, node_id: NodeId, id: Uuid) -> Result<(), DirectoryError> {
-    let meta = MetaProperties { cluster_id: cluster_id.to_owned(), node_id, directory_id: Some(id) };
+    let meta = MetaProperties { cluster_id: cluster_id.to_owned(), node_id, directory_id: Some(id), replicas_id: None };
     let file = path.join(names::META);
     disk.write_durably(&file, &properties::encode(&meta)).map_err(|error| DirectoryError::io("write", &file, error))
 }

@@ -22,10 +22,9 @@ impl LogDirectory {
             return None;
         }
 
-        let _update = self.meta_update.lock();
         let change = match read_meta(&self.disk, &self.path) {
             // An editor or a restore has replaced only the file. One that an older version has formatted has no id.
-            Ok(Some(meta)) if meta.directory_id.is_none_or(|id| id == self.id()) => {
+            Ok(Some(meta)) if meta.replicas_id.or(meta.directory_id).is_none_or(|id| id == self.id) => {
                 self.meta_identity.store(identity.unwrap_or_default(), Ordering::Relaxed);
                 return None;
             }

@@ -10,14 +10,19 @@ pub(crate) struct MetaProperties {
     pub node_id: NodeId,
     /// `None` if an older version formatted the directory.
     pub directory_id: Option<Uuid>,
+    /// The first id of a directory whose controller has taken a new one. The replicas stay assigned to it, because
+    /// only the metadata log was lost.
+    pub replicas_id: Option<Uuid>,
 }
 
 const VERSION: &str = "1";
+const REPLICAS_ID: &str = "vltava.replicas.directory.id";
 
 pub(crate) fn encode(meta: &MetaProperties) -> Vec<u8> {
     let mut pairs = vec![("cluster.id", meta.cluster_id.clone())];
     pairs.extend(meta.directory_id.map(|id| ("directory.id", id.to_string())));
     pairs.extend([("node.id", meta.node_id.to_string()), ("version", VERSION.to_owned())]);
+    pairs.extend(meta.replicas_id.map(|id| (REPLICAS_ID, id.to_string())));
     let pairs: Vec<(String, String)> = pairs.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
     // Java starts a properties file with a comment line.
     format!("#\n{}", Properties::write(&pairs)).into_bytes()
@@ -34,16 +39,16 @@ pub(crate) fn decode(content: &[u8]) -> Result<MetaProperties, String> {
     }
     let cluster_id = field("cluster.id").filter(|id| !id.is_empty()).ok_or("it has no cluster.id")?;
     let node_id = field("node.id").ok_or("it has no node.id")?.trim();
-    let directory_id = field("directory.id").map(|id| id.trim().parse::<Uuid>());
-    let directory_id = directory_id.transpose().map_err(|error| error.to_string())?;
-    // The ids below 100 have special meanings in the metadata, such as that a replica's directory is lost.
-    if directory_id.is_some_and(Uuid::is_reserved) {
-        return Err("its directory.id is reserved".to_owned());
-    }
+    let id = |name: &str| {
+        let id = field(name).map(|id| id.trim().parse::<Uuid>()).transpose().map_err(|error| error.to_string())?;
+        // The ids below 100 have special meanings in the metadata, such as that a replica's directory is lost.
+        if id.is_some_and(Uuid::is_reserved) { Err(format!("its {name} is reserved")) } else { Ok(id) }
+    };
     Ok(MetaProperties {
         cluster_id: cluster_id.to_owned(),
         node_id: node_id.parse().map_err(|_| format!("node.id {node_id:?} is not a number"))?,
-        directory_id,
+        directory_id: id("directory.id")?,
+        replicas_id: id(REPLICAS_ID)?,
     })
 }
 

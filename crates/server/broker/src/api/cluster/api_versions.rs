@@ -90,7 +90,7 @@ pub(crate) async fn handle(context: Context, request: ApiVersionsRequest) -> Api
     if is_node && context.session.is_for_controllers() {
         quorum::message::ApiVersionsResponse::set_responder(
             &mut response,
-            quorum::ReplicaKey::new(context.node.id, context.node.directory_id()),
+            quorum::ReplicaKey::new(context.node.id, context.node.directories.of_metadata().voter_id()),
         );
     }
     response

@@ -212,7 +212,7 @@ fn decoy_credential(node: &Node, image: &ClusterImage, hash: ScramHash, user: &s
     // The secret is the id of the first registered log directory, so that all brokers use the same one. Otherwise two
     // of them would return different salts for unknown users only.
     let secret =
-        image.brokers().values().find_map(|broker| broker.log_dirs.first().copied()).unwrap_or(node.directory_id());
+        image.brokers().values().find_map(|broker| broker.log_dirs.first().copied()).unwrap_or(node.directory_id);
     ScramCredential::of_nobody(hash, user, &secret.to_bytes(), model)
 }
 

@@ -30,8 +30,8 @@ const WORKING_BYTES_PER_SECOND: f64 = 1_000_000.0;
 pub(super) struct DiskCheck {
     pub(super) path: Str,
     directory: Arc<LogDirectory>,
-    /// Whether this is the broker's only log directory.
-    has_all_replicas: bool,
+    /// The directory's id in a reported problem. Zero stands for all replicas of the broker.
+    id: Uuid,
     has_replicas: bool,
     has_metadata: bool,
     /// The disk's system calls in flight. Absent for a disk in memory.
@@ -83,20 +83,15 @@ impl Waits {
 }
 
 impl DiskCheck {
-    /// The directory's id in a reported problem. A sole directory has the id zero, which stands for all replicas,
-    /// because old metadata versions do not assign replicas to directories.
-    fn id(&self) -> Uuid {
-        if self.has_all_replicas { Uuid::ZERO } else { self.directory.id() }
-    }
-
     /// One check for each log directory, and one for a separate metadata directory, which comes last.
     pub(super) fn all(node: &Node) -> Vec<DiskCheck> {
         let of_replicas = if node.broker.is_some() { node.directories.iter().count() } else { 0 };
         let checks = node.directories.with_metadata().enumerate().map(|(index, directory)| DiskCheck {
             path: directory.path().display().to_string().into(),
-            has_all_replicas: of_replicas == 1 && index == 0,
+            // A sole directory has the id zero, because old metadata versions do not assign replicas to directories.
+            id: if of_replicas == 1 && index == 0 { Uuid::ZERO } else { directory.id() },
             has_replicas: index < of_replicas,
-            has_metadata: directory.id() == node.directory_id(),
+            has_metadata: directory.id() == node.directory_id,
             calls: directory.disk().calls(directory.path()).cloned(),
             directory: directory.clone(),
             probe: None,
@@ -138,7 +133,7 @@ impl DiskCheck {
 
         let ages = [(Cause::HungDisk, hangs_for), (Cause::FullDisk, self.full_for)];
         let present = ages.into_iter().filter(|(_, age)| !age.is_zero());
-        present.map(|(cause, age)| Symptom { cause, directory: self.id(), path: self.path.clone(), age }).collect()
+        present.map(|(cause, age)| Symptom { cause, directory: self.id, path: self.path.clone(), age }).collect()
     }
 
     fn is_online(&self) -> bool {
@@ -202,7 +197,7 @@ impl DiskCheck {
         let cause = Cause::FullDisk;
         let stage = Stage::Suspected;
         let is_low = self.has_replicas && !self.has_space();
-        is_low.then(|| Problem { cause, stage, directory: self.id(), path: Str::default() })
+        is_low.then(|| Problem { cause, stage, directory: self.id, path: Str::default() })
     }
 }
 

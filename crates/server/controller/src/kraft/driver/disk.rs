@@ -201,12 +201,13 @@ impl Driver {
 
     /// Stores the directory id and the log's identity if they have changed. The quorum needs both after a restart.
     pub(super) fn store_identity(&mut self) -> Result<(), AppendFailure> {
-        // The id comes first, because the other files have the only signs that the log was lost.
-        let directory_id = self.machine.local().directory_or_zero();
-        let earlier = self.log.directory.id();
+        // Each write removes a sign that the log was lost, so it follows the writes that make the loss harmless.
+        let local = self.machine.local();
+        let directory_id = local.directory_or_zero();
+        let earlier = self.log.directory.voter_id();
         if directory_id != earlier {
-            self.write_blocking(|log| log.directory.change_id(directory_id).map_err(|error| error.to_string()))?;
-            self.log.store_committed(self.machine.committed_position().unwrap_or_default());
+            let cluster_id = self.parts.quorum.cluster_id.clone();
+            self.write_blocking(|log| log.directory.change_voter_id(&cluster_id, local.id, directory_id))?;
             tracing::info!(
                 target: "quorum", %directory_id, %earlier,
                 "took a new directory id, because the metadata log may lack records that this node has acknowledged"
@@ -216,6 +217,9 @@ impl Driver {
         if Some(identity) != self.disk.stored_identity {
             self.write_blocking(|log| log.store_identity(identity))?;
             self.disk.stored_identity = Some(identity);
+        }
+        if directory_id != earlier {
+            self.log.store_committed(self.machine.committed_position().unwrap_or_default());
         }
         Ok(())
     }
