@@ -269,6 +269,8 @@ def search(_: Run, result: Result) -> None:
 def models(_: Run, result: Result) -> None:
     result.check(["cargo", "test", "-p", "metadata", "--profile", "search", "--features", "large-models",
                   "--test", "metadata", "--", "model::", "--include-ignored", "--show-output"])
+    result.check(["cargo", "test", "-p", "quorum", "--profile", "search", "--features", "large-models",
+                  "--test", "quorum", "--", "exploration::", "--show-output"])
 
 
 def canaries(run: Run, result: Result) -> None:

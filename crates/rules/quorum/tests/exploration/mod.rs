@@ -2,6 +2,8 @@
 //! numbers of states.
 
 mod cluster;
+#[cfg(feature = "large-models")]
+mod large;
 mod model;
 
 use model::{Bounds, Budget, Exploration, Start};
@@ -64,39 +66,4 @@ fn voter_is_formatted_as_a_cluster_of_its_own() {
 fn new_cluster_forms_with_all_votes() {
     let budget = Budget { timeouts: Some(1), ..NOTHING };
     explore(Bounds { start: Start::Formatted { is_unanimous: true }, budget, ..THREE_VOTERS });
-}
-
-#[test]
-#[ignore = "takes minutes"]
-fn new_cluster_forms_with_a_majority() {
-    let budget = Budget { timeouts: Some(2), ..NOTHING };
-    explore(Bounds { is_dynamic: false, start: Start::Formatted { is_unanimous: false }, budget, ..THREE_VOTERS });
-}
-
-#[test]
-#[ignore = "takes minutes"]
-fn static_voter_loses_its_log() {
-    let budget = Budget { timeouts: Some(1), restarts: 1, lost_logs: 1, ..NOTHING };
-    explore(Bounds { is_dynamic: false, start: Start::ThirdLags, budget, ..THREE_VOTERS });
-}
-
-#[test]
-#[ignore = "takes minutes"]
-fn three_voters_change_and_one_loses_its_log() {
-    let budget = Budget { timeouts: Some(1), voter_changes: 1, lost_logs: 1, ..NOTHING };
-    assert!(explore(Bounds { budget, ..THREE_VOTERS }) > 0);
-}
-
-#[test]
-#[ignore = "takes minutes"]
-fn elections_meet_lost_responses_and_a_power_cut() {
-    let budget = Budget { timeouts: Some(2), restarts: 1, ..NOTHING };
-    explore(Bounds { loses_responses: true, has_slow_fsyncs: true, budget, ..THREE_VOTERS });
-}
-
-#[test]
-#[ignore = "takes minutes"]
-fn two_nodes_change_the_voters_three_times() {
-    let budget = Budget { voter_changes: 3, lost_logs: 1, ..NOTHING };
-    explore(Bounds { nodes: 2, voters: 1, last_epoch: 4, budget, ..THREE_VOTERS });
 }
