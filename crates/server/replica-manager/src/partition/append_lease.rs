@@ -83,8 +83,10 @@ impl Partition {
     /// here.
     fn is_still_leader(&self, leader: &Leader) -> bool {
         let now = self.context.clock.monotonic();
+        // The active controller renews its own lease without applying its decisions, which may have replaced it.
+        let has_lease = self.context.lease.holds(now) && !self.context.activity.is_replaced.load(Ordering::Relaxed);
         // A canary is a deliberate bug that only tests turn on.
-        if self.context.lease.holds(now) || types::canary::planted("lease-never-expires") {
+        if has_lease || types::canary::planted("lease-never-expires") {
             return true;
         }
         // A follower counts as fetching while the partition is in a fetch session that it has used recently.

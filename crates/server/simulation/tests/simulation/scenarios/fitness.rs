@@ -207,6 +207,21 @@ fn leader_with_stale_metadata_steps_aside_unless_the_isr_needs_it() {
     }
 }
 
+/// It gets no lease from another controller, which would require current metadata.
+#[test]
+fn active_controller_with_stale_metadata_rejects_writes_once_another_broker_leads() {
+    let mut world = cluster(&Shape { brokers: vec![1, A, B], ..separate() }, &[1, A, B], &[]);
+    world.stall_publisher(1, 40_000);
+    world.change_metadata();
+    world.await_leader(A);
+    world.run_for(2 * STEP_ASIDE_MS);
+
+    let stale = world.replica(1).unwrap();
+    let needs_isr = false;
+    assert!(stale.is_leader());
+    assert!(stale.term_to_append(None, needs_isr).is_err(), "P12: the replaced leader takes writes");
+}
+
 #[test]
 fn leader_that_steps_aside_loses_no_acks_1_record() {
     let mut world = cluster(&separate(), &[A, B, C], &[]);
