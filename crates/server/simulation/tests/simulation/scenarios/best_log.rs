@@ -101,7 +101,12 @@ fn run_outages(seed: u64) {
         }
         world.run_for([0, 15_000][below(2)]);
     }
-    if new_disks >= world.shape.min_in_sync {
+    // A last leader that could commit alone may have had more records than the others, so its corrupt log is awaited.
+    let registration = world.registration();
+    let mut last_leader = registration.last_known_elr.iter().chain(&registration.isr);
+    let is_corrupt = |broker: &NodeId| world.machine(*broker).node().unwrap().directories.is_damaged(TOPIC, 0);
+    let awaits_corrupt_log = world.shape.min_in_sync == 1 && !registration.has_leader() && last_leader.any(is_corrupt);
+    if new_disks >= world.shape.min_in_sync || awaits_corrupt_log {
         world.run_for(15_000);
         world.force_elections();
     }
@@ -111,7 +116,8 @@ fn run_outages(seed: u64) {
 
 #[test]
 fn no_mix_of_outages_loses_a_record_that_one_disk_holds() {
-    types::test_size::seeds(0..12).for_each(run_outages);
+    // In the last seed, the log of the only ISR member is corrupt.
+    types::test_size::seeds(0..12).chain([8_254_345_492_840]).for_each(run_outages);
 }
 
 #[test]
