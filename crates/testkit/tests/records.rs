@@ -9,6 +9,9 @@ use wire::create_topics_request::Topic as NewTopic;
 use wire::fetch_request::{Partition, Topic};
 use wire::{CreateTopicsRequest, FetchRequest, FetchResponse, ProduceRequest};
 
+/// For tests of the order of requests: a fetch finds a record with `acks=1` before any fsync.
+const VISIBLE_AT_ONCE: &[(&str, &str)] = &[("vltava.durability", "kafka")];
+
 async fn create(client: &mut Client, name: &str, partitions: i32) {
     let topic =
         NewTopic { name: name.into(), num_partitions: partitions, replication_factor: 1, ..NewTopic::default() };
@@ -90,7 +93,7 @@ async fn a_waiting_fetch_leaves_its_memory_to_others() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_finds_the_records_of_those_before_it_on_its_connection() {
-    let broker = TestBroker::in_memory().await;
+    let broker = TestBroker::in_memory_with(VISIBLE_AT_ONCE).await;
     let mut client = Client::connect(broker.address()).await;
     create(&mut client, "t", 1).await;
     for round in 1..=50 {
@@ -217,7 +220,7 @@ async fn old_segments_keep_no_files_open() {
 #[allow(clippy::disallowed_methods, reason = "timers of the runtime stand still with its only thread")]
 async fn a_partition_whose_disk_is_busy_delays_no_other_partition() {
     let disk = SimulatedDisk::new(1);
-    let broker = TestBroker::on(disk.disk(), &[]).await;
+    let broker = TestBroker::on(disk.disk(), VISIBLE_AT_ONCE).await;
     let mut client = Client::connect(broker.address()).await;
     let mut other = Client::connect(broker.address()).await;
     for topic in ["busy", "free"] {
