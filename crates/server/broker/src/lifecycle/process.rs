@@ -129,6 +129,9 @@ impl Process {
                 .wait_for(|image| image.broker(node.id).is_some_and(|broker| broker.epoch == epoch && !broker.fenced))
                 .await;
 
+            // After a kill, the first consumers would otherwise find a log that ends before its acknowledged records.
+            crate::api::records::pending_fsyncs::wait_for(&node.broker().partitions.all()).await;
+
             // The periodic survey of the disks has not run yet. But a client may already plan replica moves, for which
             // it must know which log directories share a file system.
             let worker = node.clone();

@@ -5,5 +5,5 @@ pub(crate) mod describe_producers;
 pub(crate) mod list_offsets;
 pub(crate) mod list_offsets_v0;
 pub(crate) mod offset_for_leader_epoch;
-mod pending_fsyncs;
+pub(crate) mod pending_fsyncs;
 mod replica_query;

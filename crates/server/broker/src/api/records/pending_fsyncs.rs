@@ -1,10 +1,13 @@
 //! Lets a request about the end of a log see the records that were acknowledged before it.
 //!
 //! On a sole replica, a client may expect the latest offset to include its `acks=1` records, as it does in Kafka. Here
-//! the high watermark passes them only after their fsync, which is already running.
+//! the high watermark passes them only after their fsync, which is already running. After a kill, the same holds for all
+//! records since the last checkpoint.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use replica_manager::partition::Partition;
 use request_path::request::Context;
 use security::{Operation, Resource};
 use types::Str;
@@ -12,20 +15,27 @@ use types::Str;
 /// A slower disk leaves the request with an earlier high watermark, as a slow follower would.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Waits for the records of these partitions that lack only their fsync. Records that arrive meanwhile do not count.
-pub(super) async fn wait(context: &Context, partitions: &[(&Str, i32)]) {
-    let mut awaited = Vec::new();
-    for &(topic, number) in partitions {
+/// [`wait_for`] the partitions that a request names, as far as its client may know of them.
+pub(super) async fn wait(context: &Context, named: &[(&Str, i32)]) {
+    let mut partitions = Vec::new();
+    for &(topic, number) in named {
         if let Some(partition) = context.node.broker().partitions.topic(topic).and_then(|topic| topic.partition(number))
-            && let Some(end) = partition.awaited_high_watermark()
+            && partition.awaited_high_watermark().is_some()
             && context.would_allow(Operation::Describe, Resource::topic(topic))
         {
-            awaited.push((partition, end));
+            partitions.push(partition);
         }
     }
+    wait_for(&partitions).await;
+}
 
+/// Waits for the records of these partitions that lack only their fsync. Records that arrive meanwhile do not count.
+pub(crate) async fn wait_for(partitions: &[Arc<Partition>]) {
+    let ends: Vec<_> = partitions.iter().map(|partition| partition.awaited_high_watermark()).collect();
     let deadline = tasks::now() + TIMEOUT;
-    for (partition, end) in awaited {
-        partition.wait_for_high_watermark(end, deadline).await;
+    for (partition, end) in partitions.iter().zip(ends) {
+        if let Some(end) = end {
+            partition.wait_for_high_watermark(end, deadline).await;
+        }
     }
 }

@@ -77,6 +77,20 @@ fn consumer_waits_for_no_fsync_where_acks_all_does_not() {
 }
 
 #[test]
+fn first_fetch_after_a_kill_gets_the_acknowledged_records() {
+    let mut world = cluster(&shape(1), &[A], &[]);
+    for count in 1..=5 {
+        world.write(A, "acknowledged");
+        world.kill(A);
+        world.plan_start(A, 0);
+        while !world.machine(A).is_serving() {
+            world.run_for(1);
+        }
+        assert_eq!(world.replica(A).unwrap().high_watermark(), count);
+    }
+}
+
+#[test]
 fn latest_offset_and_deletion_include_a_record_that_was_acknowledged_with_acks_1() {
     let mut world = cluster(&shape(1), &[A], &[]);
     world.hang_disk(A, Blocked::DiskThreads, HANG_MS);
