@@ -201,11 +201,8 @@ pub fn quorum_findings(snapshot: &Snapshot) -> Vec<Finding> {
     let mut findings = voter_findings(voters);
     for finding in &mut findings {
         let [id] = finding.nodes[..] else { continue };
-        // A replaced voter runs with a new disk. Its remedy names the usual configuration file, which gives way to the
-        // node's own.
-        if voters.replaced().contains(&id) {
-            finding.remedy = finding.remedy.replace(remedies::NODE_FILE, &remedies::node_file(snapshot, id));
-        } else if !snapshot.brokers.contains_key(&id) {
+        // A replaced voter already runs with a new disk.
+        if !voters.replaced().contains(&id) && !snapshot.brokers.contains_key(&id) {
             finding.remedy += &format!("; if it is lost for good, {}", remedies::replacement(snapshot, id));
         }
     }

@@ -13,7 +13,7 @@ const MAX_NAMED_PARTITIONS: usize = 20;
 
 /// How a new machine takes the place of a lost node.
 pub fn replacement(snapshot: &Snapshot, id: NodeId) -> String {
-    // The new voter of a dynamic quorum starts as an observer. Health then names the commands that make it a voter.
+    // The new voter of a dynamic quorum starts as an observer, and replaces the lost voter once it has caught up.
     let is_dynamic_voter = snapshot.voters.as_ref().is_some_and(|voters| voters.contains(id) && voters.is_dynamic());
     let flag = if is_dynamic_voter { " --no-initial-controllers" } else { "" };
     let command = format_command(snapshot, id, flag);

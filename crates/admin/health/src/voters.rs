@@ -208,7 +208,10 @@ fn voters_among(mut brokers: Vec<NodeId>, list: &str, roles: &str) -> Vec<NodeId
 
 /// What makes a controller with a new directory id a voter again.
 pub fn replacement_steps(id: NodeId) -> String {
-    format!("run `vltava quorum remove {id}`, then `vltava quorum add {NODE_FILE}` on that node")
+    format!(
+        "wait: controller {id} becomes a voter again by itself once it has caught up, or logs why it cannot; only a \
+         controller that runs Apache Kafka must be removed and added"
+    )
 }
 
 /// The present on the leader's clock. The leader reports that as the time at which it was itself caught up.

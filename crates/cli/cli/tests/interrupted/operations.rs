@@ -409,29 +409,32 @@ async fn reassignment_from_a_replaced_only_disk_waits_for_an_unclean_election() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_with_a_replaced_disk_is_removed_and_added() {
+async fn a_voter_with_a_replaced_disk_returns_by_itself_and_can_be_removed_and_added() {
     let mut cluster = TestCluster::separate(3, 1).dynamic().start().await;
     let operator = Operator::with_topic(&cluster, &[&[1]]).await;
     let id = if operator.admin.describe_quorum().await.unwrap().leader == 103 { 102 } else { 103 };
     let (servers, cluster_id) = (&operator.servers, cluster.cluster_id().to_owned());
+    let directory_of_voter = async || {
+        let voters = operator.admin.describe_quorum().await.unwrap().voters;
+        voters.into_iter().find(|it| it.id == id).map(|it| it.directory_id)
+    };
+    let old = directory_of_voter().await.unwrap();
     cluster.stop(id).await;
     cluster.replace_disk(id, &cluster_id);
     cluster.start(&[id]).await;
-    let observer =
-        async || operator.admin.describe_quorum().await.unwrap().observers.into_iter().find(|it| it.id == id);
-    let observer = wait_until("the controller is an observer", observer, Option::is_some).await.unwrap();
-    let (directory, address) = (observer.directory_id.to_string(), cluster.controller_address(id).to_string());
-
-    let steps = format!("run `vltava quorum remove {id}`, then `vltava quorum add /etc/vltava/server.properties`");
-    // A newly elected leader knows the observer only after its next fetch.
-    let check = async || operator.text("health", 3).await;
-    let health = wait_until("the new disk is reported", check, |it| it.contains("directory id has changed")).await;
-    assert!(health.contains(&steps), "{health}");
-    let error = add_voter(servers, (id, &directory, &address), "", 1).await;
-    assert!(error.contains("has changed from") && error.contains(&steps), "{error}");
-    stderr(servers, &format!("quorum remove {id}"), 0).await;
+    let is_replaced = |now: &Option<_>| now.is_some() && *now != Some(old);
+    let directory = wait_until("the new disk is a voter", directory_of_voter, is_replaced).await.unwrap().to_string();
+    let address = cluster.controller_address(id).to_string();
+    operator.text("health --wait 60", 0).await;
 
     let unknown = "AAAAAAAAAAEAAAAAAAAAAQ";
+    let error = add_voter(servers, (id, unknown, &address), "", 1).await;
+    assert!(error.contains("has changed from") && error.contains("a voter again by itself"), "{error}");
+    stderr(servers, &format!("quorum remove {id}"), 0).await;
+    let remedy = format!("run `vltava quorum add /etc/vltava/server.properties` on node {id}");
+    // A newly elected leader knows the observer only after its next fetch.
+    wait_until("two voters are reported", async || operator.text("health", 0).await, |it| it.contains(&remedy)).await;
+
     // The timeout also limits each request, so it must outlast a stall of the machine.
     let seconds = 10 + testkit::stall_allowance_ms() / 1_000;
     let timeout = &format!(" --timeout-ms {seconds}000");

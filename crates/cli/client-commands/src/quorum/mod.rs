@@ -14,7 +14,7 @@ use health::nodes::Nodes;
 use serde_json::{Value, json};
 use terminal::exit::Failure;
 use terminal::output::{Report, Table, dash, explain, size, time};
-use types::NodeId;
+use types::{ErrorCode, NodeId};
 use vltava_client::{Admin, AdminError, QuorumDescription, QuorumReplica};
 
 use self::replicas::Replicas;
@@ -36,9 +36,17 @@ impl Describe {
     pub async fn run(&self, admin: &Admin) -> Result<Report, Failure> {
         let quorum = match admin.describe_quorum().await {
             Ok(quorum) => quorum,
-            Err(error @ AdminError::TimedOut { .. }) => return without_leader(admin, error).await,
+            Err(error) if error.code() == Some(ErrorCode::RequestTimedOut) => {
+                return without_leader(admin, error).await;
+            }
             Err(error) => return Err(error.into()),
         };
+        for voter in quorum.voters.iter().filter(|voter| voter.log_end_offset.is_none()) {
+            let id = voter.id;
+            admin
+                .unknowns()
+                .note(format!("the progress of voter {id} is unknown: it has not fetched from this leader"));
+        }
         let mut report = Report::new();
         add_to_report(&mut report, &quorum);
         // `set` adds a member to the JSON form only.
@@ -66,7 +74,14 @@ async fn without_leader(admin: &Admin, error: AdminError) -> Result<Report, Fail
     let (replicas, finding) = tokio::join!(Replicas::read(&admin), explained(&admin, &error));
     if replicas.is_empty() {
         let text = |finding: Finding| format!("{}: {}; {}", finding.problem, finding.cause, finding.remedy);
-        return Err(finding.map_or_else(|| error.into(), |finding| Failure::new(text(finding))));
+        return Err(match finding {
+            Some(finding) => Failure::new(text(finding)),
+            None if admin.is_for_controllers() => error.into(),
+            None => Failure::new(format!(
+                "{}; a broker that has started without a quorum does not respond, so try --bootstrap-controller",
+                explain(&error)
+            )),
+        });
     }
 
     let cause = finding.map_or_else(|| explain(&error), |finding| format!("{}; {}", finding.cause, finding.remedy));

@@ -74,8 +74,7 @@ impl Add {
             && let Ok(old) = directory_of(admin, id).await
             && old != directory
         {
-            // The node id is a voter with another directory id, as after its disk was replaced. The steps are the
-            // commands that remove the old voter and add this one.
+            // The node id is a voter with another directory id, as after its disk was replaced.
             let steps = replacement_steps(id);
             Failure::new(format!("the directory id of voter {id} has changed from {old} to {directory}: {steps}"))
         } else {
