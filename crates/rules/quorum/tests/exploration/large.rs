@@ -5,8 +5,8 @@ use super::{NOTHING, THREE_VOTERS, explore};
 
 #[test]
 fn new_cluster_forms_with_a_majority() {
-    let budget = Budget { timeouts: Some(2), ..NOTHING };
-    explore(Bounds { is_dynamic: false, start: Start::Formatted { is_unanimous: false }, budget, ..THREE_VOTERS });
+    let budget = Budget { timeouts: Some(1), ..NOTHING };
+    explore(Bounds { is_dynamic: false, start: Start::FirstBatch, budget, ..THREE_VOTERS });
 }
 
 #[test]

@@ -65,5 +65,5 @@ fn voter_is_formatted_as_a_cluster_of_its_own() {
 #[test]
 fn new_cluster_forms_with_all_votes() {
     let budget = Budget { timeouts: Some(1), ..NOTHING };
-    explore(Bounds { start: Start::Formatted { is_unanimous: true }, budget, ..THREE_VOTERS });
+    explore(Bounds { start: Start::Formatted, budget, ..THREE_VOTERS });
 }

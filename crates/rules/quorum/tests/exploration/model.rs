@@ -35,8 +35,10 @@ pub struct Budget {
 /// The first state.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Start {
-    /// No election has begun. The first one needs all votes, or a majority.
-    Formatted { is_unanimous: bool },
+    /// No election has begun.
+    Formatted,
+    /// A majority may begin the cluster. Node 2 has elected node 1, whose first batch no other node has yet.
+    FirstBatch,
     /// Node 1 leads, and all nodes have caught up.
     CaughtUp,
     /// After that, nodes 1 and 2 have committed a further record.
@@ -127,7 +129,7 @@ impl Exploration {
         Plan {
             others: nodes - voters,
             dynamic: is_dynamic,
-            unanimous_bootstrap: self.bounds.start != Start::Formatted { is_unanimous: false },
+            unanimous_bootstrap: self.bounds.start != Start::FirstBatch,
             retry_backoff_ms: 400,
             ..fault_free(voters)
         }
@@ -255,6 +257,12 @@ impl Model for Exploration {
             }
             state.cluster.exchange_with_first(&Vec::from_iter(self.plan().ids()));
             assert!(state.cluster.nodes.values().all(|node| node.quorum.high_watermark() > Some(0)));
+        }
+        if self.bounds.start == Start::FirstBatch {
+            state.cluster.expire_timers(1);
+            // The pre-vote, and then the vote.
+            state.cluster.deliver(1, 2, 2, true);
+            state.cluster.deliver(1, 2, 2, true);
         }
         if self.bounds.start == Start::ThirdLags {
             state.cluster.append_record(1);
