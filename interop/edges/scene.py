@@ -54,7 +54,7 @@ class Scene:
 
     def append(self, records: Struct, transactional_id: str | None = None) -> None:
         topics = [{"Name": self.name, "PartitionData": [{"Index": 0, "Records": records}]}]
-        request = {"TransactionalId": transactional_id, "Acks": 1, "TimeoutMs": LONG_MS, "TopicData": topics}
+        request = {"TransactionalId": transactional_id, "Acks": -1, "TimeoutMs": LONG_MS, "TopicData": topics}
         response = wait_for("the topic", lambda: self.broker.read("Produce", 11, request),
                             until=lambda found: UNKNOWN_TOPIC_OR_PARTITION not in error_codes(found))
         assert not any(error_codes(response)), response
@@ -162,6 +162,9 @@ class Scene:
             # The case's own request has created the topic, so it has no records.
             return {"topic": topic, "configs": own}
 
+        # On one replica, Vltava shows a record with acks=0 or acks=1 after its fsync. The latest offset waits for that.
+        latest = [{"Name": self.name, "Partitions": [{"Timestamp": -1}]}]
+        self.broker.read("ListOffsets", 7, {"ReplicaId": -1, "Topics": latest})
         earliest = [{"Name": self.name, "Partitions": [{"Timestamp": -2}]}]
         listed = self.broker.call("ListOffsets", 7, {"ReplicaId": -1, "Topics": earliest})
         partition = {"FetchOffset": listed["Topics"][0]["Partitions"][0]["Offset"], "PartitionMaxBytes": 1 << 20}

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 
 use super::assemble::Assembled;
 use super::{StartError, background, history, membership, quorum_wait, run_record, usage_handover, voter_list};
+use crate::api::records::pending_fsyncs;
 
 /// Before a handover, followers get this long to fetch the leader's last records.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(50);
@@ -130,7 +131,7 @@ impl Process {
                 .await;
 
             // After a kill, the first consumers would otherwise find a log that ends before its acknowledged records.
-            crate::api::records::pending_fsyncs::wait_for(&node.broker().partitions.all()).await;
+            pending_fsyncs::wait_for(&node.broker().partitions.all(), pending_fsyncs::STARTUP_TIMEOUT).await;
 
             // The periodic survey of the disks has not run yet. But a client may already plan replica moves, for which
             // it must know which log directories share a file system.

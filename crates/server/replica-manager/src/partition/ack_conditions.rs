@@ -37,6 +37,8 @@ impl Partition {
                 Err(code) => return code,
             }
         }
+        // A flush rule may have become due since the append, and then readers wait for the fsync too.
+        needs_disk |= needs_isr && self.high_watermark() < end && self.is_leader();
         if !needs_disk {
             return ErrorCode::None;
         }
@@ -61,7 +63,7 @@ impl Partition {
     #[inline]
     pub fn is_safely_replicated(&self, records: Unacknowledged) -> bool {
         let Some(Ok(in_sync)) = self.commit_state(records.term, records.end) else { return false };
-        !records.needs_disk && !self.context.durability.needs_sync(in_sync)
+        !records.needs_disk && !self.context.durability.needs_sync(in_sync) && self.high_watermark() >= records.end
     }
 
     /// Waits until the records of this term before `end` are committed. Returns the size of the ISR.

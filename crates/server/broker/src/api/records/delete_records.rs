@@ -25,11 +25,12 @@ pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> D
     for topic in &request.topics {
         ends.extend(topic.partitions.iter().map(|asked| (&topic.name, asked.partition_index)));
     }
-    pending_fsyncs::wait(&context, &ends).await;
+    let deadline = context.node.deadline_in(request.timeout_ms);
+    let timeout = deadline.saturating_duration_since(tasks::now()).max(pending_fsyncs::TIMEOUT);
+    let are_synced = pending_fsyncs::wait(&context, &ends, timeout).await;
 
     // The partitions whose log start offset must be made durable.
     let mut changed = Vec::new();
-    let deadline = context.node.deadline_in(request.timeout_ms);
 
     let topics = request.topics.into_iter().map(|topic| {
         let allowed = context.allows(Operation::Delete, Resource::topic(&topic.name));
@@ -44,6 +45,10 @@ pub(crate) async fn handle(context: Context, request: DeleteRecordsRequest) -> D
                 }
                 // There is no local replica. The error says whether the partition is unknown, elsewhere or offline.
                 None => Err(context.node.why_missing(&topic.name, asked.partition_index)),
+                // A deletion up to the high watermark would keep records that are already acknowledged.
+                Some(partition) if !are_synced && partition.awaited_high_watermark().is_some() => {
+                    Err(ErrorCode::RequestTimedOut)
+                }
                 Some(partition) => {
                     // This moves the log start offset only in memory, and returns the new one. It fails unless this
                     // broker leads.

@@ -56,7 +56,7 @@ pub(crate) async fn handle(context: Context, request: ListOffsetsRequest) -> Lis
             let asked = topic.partitions.iter().filter(|asked| asked.timestamp != EARLIEST);
             ends.extend(asked.map(|asked| (&topic.name, asked.partition_index)));
         }
-        pending_fsyncs::wait(&context, &ends).await;
+        pending_fsyncs::wait(&context, &ends, pending_fsyncs::TIMEOUT).await;
     }
 
     let mut seen = Seen::default();

@@ -80,7 +80,7 @@ pub(crate) async fn handle(context: Context, request: Request) -> Response {
     for topic in &request.topics {
         ends.extend(topic.partitions.iter().map(|asked| (&topic.name, asked.index)));
     }
-    pending_fsyncs::wait(&context, &ends).await;
+    pending_fsyncs::wait(&context, &ends, pending_fsyncs::TIMEOUT).await;
 
     // The partitions that the request has named so far, by topic.
     let mut seen = Seen::default();

@@ -12,11 +12,13 @@ use request_path::request::Context;
 use security::{Operation, Resource};
 use types::Str;
 
-/// A slower disk leaves the request with an earlier high watermark, as a slow follower would.
-const TIMEOUT: Duration = Duration::from_secs(1);
+/// A slower disk leaves ListOffsets with an earlier high watermark, as a slow follower would.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
+/// After a kill, every log that was being written needs an fsync.
+pub(crate) const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// [`wait_for`] the partitions that a request names, as far as its client may know of them.
-pub(super) async fn wait(context: &Context, named: &[(&Str, i32)]) {
+pub(super) async fn wait(context: &Context, named: &[(&Str, i32)], timeout: Duration) -> bool {
     let mut partitions = Vec::new();
     for &(topic, number) in named {
         if let Some(partition) = context.node.broker().partitions.topic(topic).and_then(|topic| topic.partition(number))
@@ -26,16 +28,18 @@ pub(super) async fn wait(context: &Context, named: &[(&Str, i32)]) {
             partitions.push(partition);
         }
     }
-    wait_for(&partitions).await;
+    wait_for(&partitions, timeout).await
 }
 
 /// Waits for the records of these partitions that lack only their fsync. Records that arrive meanwhile do not count.
-pub(crate) async fn wait_for(partitions: &[Arc<Partition>]) {
+/// Returns false if the time has run out.
+pub(crate) async fn wait_for(partitions: &[Arc<Partition>], timeout: Duration) -> bool {
     let ends: Vec<_> = partitions.iter().map(|partition| partition.awaited_high_watermark()).collect();
-    let deadline = tasks::now() + TIMEOUT;
+    let deadline = tasks::now() + timeout;
     for (partition, end) in partitions.iter().zip(ends) {
         if let Some(end) = end {
             partition.wait_for_high_watermark(end, deadline).await;
         }
     }
+    tasks::now() < deadline
 }

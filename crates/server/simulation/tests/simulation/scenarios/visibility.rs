@@ -108,3 +108,28 @@ fn latest_offset_and_deletion_include_a_record_that_was_acknowledged_with_acks_1
     let deleted = world.ask_leader(1, DeleteRecordsRequest { topics, timeout_ms: 5_000, ..Default::default() });
     assert_eq!(deleted.topics[0].partitions[0].low_watermark, 2);
 }
+
+#[test]
+fn deletion_waits_for_a_slow_fsync_as_long_as_its_request_allows() {
+    let mut world = cluster(&shape(1), &[A], &[]);
+    world.hang_disk(A, Blocked::DiskThreads, 1_800);
+    world.send_with_acks(1);
+    for (timeout_ms, expected) in [(0, ErrorCode::RequestTimedOut), (5_000, ErrorCode::None)] {
+        let partitions = vec![delete_records_request::Partition { offset: 1, ..Default::default() }];
+        let topics = vec![delete_records_request::Topic { name: TOPIC.into(), partitions, ..Default::default() }];
+        let deleted = world.ask_leader(1, DeleteRecordsRequest { topics, timeout_ms, ..Default::default() });
+        assert_eq!(code(deleted.topics[0].partitions[0].error_code), expected);
+    }
+}
+
+#[test]
+fn acknowledged_record_is_visible_if_a_flush_rule_has_become_due_since_its_append() {
+    let mut world = cluster(&shape(2), &[A, B, C], &[("flush.messages", "2")]);
+    world.hang_disk(A, Blocked::DiskThreads, HANG_MS);
+    world.network.cut(B, A, Duration::from_millis(HANG_MS / 4));
+    let first = world.begin(world.send(A, "not due"));
+    world.wait_for("the record is not appended", HANG_MS / 4, |world| world.replica(A).unwrap().log_end() > 0);
+    world.send_with_acks(1);
+    assert_eq!(world.finish(&first), Some(ErrorCode::None));
+    assert!(world.replica(A).unwrap().high_watermark() > 0);
+}
