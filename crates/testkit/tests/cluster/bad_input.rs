@@ -38,8 +38,9 @@ async fn fails_to_start(cluster: &mut TestCluster, id: NodeId, parts: &[&str]) -
     for (path, content) in before {
         let now = after.remove(&path).unwrap_or_default();
         let [was, is] = [&content, &now].map(|bytes| String::from_utf8_lossy(&bytes[..bytes.len().min(500)]));
-        // The quorum state holds no data; it records that the leader is unknown.
-        assert!(now == content || path.ends_with("quorum-state"), "{} changed from {was:?} to {is:?}", path.display());
+        // These hold no data. They record that the leader is unknown, and how much of its log the node has fetched.
+        let is_state = path.ends_with("quorum-state") || path.ends_with("vltava-log-identity");
+        assert!(now == content || is_state, "{} changed from {was:?} to {is:?}", path.display());
     }
     let added: Vec<String> = after.keys().map(|path| path.display().to_string()).collect();
     eprintln!("node {id} failed: {message}\nIt added {added:?}");
