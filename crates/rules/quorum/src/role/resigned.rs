@@ -164,7 +164,8 @@ mod tests {
         let key = |id| ReplicaKey::new(id, Uuid::from_random([id as u8; 16]));
         let endpoints = Endpoints::single("CONTROLLER", "localhost", 9093);
         let options = QuorumOptions::new("cluster", key(1), "CONTROLLER", endpoints);
-        let quorum = Quorum::start(options, None, &RecoveredLog::default(), Now::default(), &mut Vec::new());
+        let formatted = RecoveredLog { identity: Some(crate::LogIdentity::default()), ..RecoveredLog::default() };
+        let quorum = Quorum::start(options, None, &formatted, Now::default(), &mut Vec::new());
         let wait = |ids: &[NodeId]| quorum.succession_wait_ms(0, &ids.iter().map(|&id| key(id)).collect::<Vec<_>>());
         assert_eq!(wait(&[1, 2, 3]), 0);
         assert_eq!(wait(&[2, 1, 3]), 20);
