@@ -121,7 +121,8 @@ def change_voters(steps: Steps, kafka: MixedNode, formatted: MixedNode) -> None:
         kafka.kill()
         quorum("remove", kafka.id)
         eventually("the voters", lambda: set(voters()), everyone - {kafka.id})
-        expect_equal("a change", protocol.set_config(steps.vltava.port, "early", "segment.ms", "86400002"), protocol.NONE)
+        expect_equal("a change with two voters",
+                     protocol.set_config(steps.vltava.port, "early", "segment.ms", "86400002"), protocol.NONE)
 
 
 def hand_over(steps: Steps, kafka: MixedNode, ours: list[MixedNode]) -> MixedNode:
