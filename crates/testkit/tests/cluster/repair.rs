@@ -26,16 +26,18 @@ fn log_of(cluster: &TestCluster, id: NodeId) -> PathBuf {
 }
 
 fn lose_disk(cluster: &mut TestCluster, id: NodeId) {
-    cluster.replace_disk(id, &cluster.cluster_id().to_owned());
+    let cluster_id = cluster.cluster_id().to_owned();
+    cluster.replace_disk(id, &cluster_id);
 }
 
 /// Copies the metadata log of the stopped node `from` to the machine of `to`.
 fn copy_log(cluster: &TestCluster, from: NodeId, to: NodeId) -> (NodeId, PathBuf) {
     let (source, target) = (log_of(cluster, from), Path::new("/copies").join(from.to_string()));
-    cluster.disk(to).create_dir_all(&target).unwrap();
-    for file in cluster.disk(from).list(&source).unwrap().iter().filter(|entry| !entry.is_dir) {
-        let content = cluster.disk(from).read(&source.join(&file.name)).unwrap();
-        cluster.disk(to).write_durably(&target.join(&file.name), &content).unwrap();
+    cluster.disk(to).create_dir_all(&target).expect("the files can be copied");
+    for file in cluster.disk(from).list(&source).expect("the files can be copied").iter().filter(|entry| !entry.is_dir)
+    {
+        let content = cluster.disk(from).read(&source.join(&file.name)).expect("the files can be copied");
+        cluster.disk(to).write_durably(&target.join(&file.name), &content).expect("the files can be copied");
     }
     (from, target)
 }
@@ -256,7 +258,7 @@ async fn repair_outage(seed: u64) -> Option<RepairPlan> {
             }
             Err(RepairError::BetterBroker(id)) => vec![id],
             Err(RepairError::Unasked(names)) => {
-                names.iter().map(|name| name.parse().unwrap()).filter(|id| !lost.contains(id)).collect()
+                names.iter().map(|name| name.parse().expect("a node id")).filter(|id| !lost.contains(id)).collect()
             }
             Err(error) => panic!("seed {seed}: {error}"),
         };

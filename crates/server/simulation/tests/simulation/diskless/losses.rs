@@ -294,7 +294,10 @@ fn gap_includes_an_unverified_neighbour_with_corrupt_indexes() {
 #[test]
 #[ignore = "takes minutes"]
 fn consumers_pass_many_accepted_gaps_for_a_long_time() {
-    crate::seeds_for_minutes().inspect(|&seed| pass_a_gap(seed)).for_each(pass_small_gaps);
+    for seed in crate::seeds_for_minutes() {
+        pass_a_gap(seed);
+        pass_small_gaps(seed);
+    }
 }
 
 #[test]
