@@ -5,7 +5,7 @@ use crate::key::row::*;
 pub(crate) const KEYS: &[Key] = rows! { Broker;
     "vltava.durability" Str = Is("replicated-or-synced"), OneOf(&["replicated-or-synced", "synced", "kafka"]),
         High, ReadOnly, Yes;
-        "When a write with acks=all is acknowledged. `replicated-or-synced`: when two machines have it or it is \
+        "When a write with acks=all is acknowledged. `replicated-or-synced`: when two brokers have it or it is \
          flushed to disk (fsync). `synced`: when every in-sync replica has flushed it. `kafka`: without any fsync."
     "vltava.log.padding.writes.per.second" Int = Is("200"), AtLeast(-1), Low, ReadOnly, Yes;
         "The write rate at which a log is padded with up to 1 MiB of zeros after its last batch. Overwriting the \

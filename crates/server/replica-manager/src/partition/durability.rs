@@ -17,7 +17,7 @@ use super::{Partition, PartitionContext};
 /// `vltava.durability`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// On two machines at least, or on disk.
+    /// On two brokers at least, or on disk.
     ReplicatedOrSynced,
     /// On disk, always.
     Synced,

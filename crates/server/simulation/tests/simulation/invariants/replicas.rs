@@ -233,7 +233,7 @@ fn progress(partition: &Partition, leader: &Leader, log_end: Offset, durability:
     }
 }
 
-/// Checks D13. Records that became visible on two machines stay so when the ISR shrinks, so only a rise counts.
+/// Checks D13. Records that became visible on two brokers stay so when the ISR shrinks, so only a rise counts.
 fn check_visible(id: NodeId, partition: &Partition, seen: &mut Seen, needs_fsync: bool) {
     let visible = partition.high_watermark();
     let Some((before, needed_fsync)) = seen.visible.replace((visible, needs_fsync)) else { return };
