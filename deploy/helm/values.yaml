@@ -270,6 +270,6 @@ podSecurityContext:
   seccompProfile: {type: RuntimeDefault}
 nodeSelector: {}
 tolerations: []
-# Empty: the pods of a StatefulSet prefer different Kubernetes nodes.
+# Without racks, two brokers share a Kubernetes node only if each node that these three values allow has a broker.
 affinity: {}
 terminationGracePeriodSeconds: 90

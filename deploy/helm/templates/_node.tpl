@@ -26,24 +26,23 @@ metadata:
 spec:
   {{- include "vltava.pod" $ | nindent 2 }}
   terminationGracePeriodSeconds: {{ $.Values.terminationGracePeriodSeconds }}
-  {{- if $.Values.affinity }}
-  affinity: {{ toJson $.Values.affinity }}
-  {{- else }}
-  affinity:
-    podAntiAffinity:
-      preferredDuringSchedulingIgnoredDuringExecution:
-        - weight: 100
-          podAffinityTerm:
-            topologyKey: kubernetes.io/hostname
-            labelSelector: {matchLabels: {{ toJson $selector }}}
+  {{- with $.Values.affinity }}
+  affinity: {{ toJson . }}
   {{- end }}
-  {{- if $.Values.rack.enabled }}
+  {{- /* Anti-affinity could only prefer other hosts, or else leave pods without one in a small cluster. */}}
   topologySpreadConstraints:
+    - maxSkew: 1
+      topologyKey: kubernetes.io/hostname
+      {{- /* Racks already keep the replicas apart, and two strict rules conflict in a rack with few hosts. */}}
+      whenUnsatisfiable: {{ ternary "ScheduleAnyway" "DoNotSchedule" $.Values.rack.enabled }}
+      nodeTaintsPolicy: Honor
+      labelSelector: {matchLabels: {{ toJson $selector }}}
+    {{- if $.Values.rack.enabled }}
     - maxSkew: 1
       topologyKey: {{ $.Values.rack.nodeLabel }}
       whenUnsatisfiable: DoNotSchedule
       labelSelector: {matchLabels: {{ toJson $selector }}}
-  {{- end }}
+    {{- end }}
   {{- with include "vltava.account" $ | default (ternary (include "vltava.name" $) "" $hasRack) }}
   serviceAccountName: {{ quote . }}
   {{- end }}
