@@ -70,6 +70,16 @@ impl Column {
         self.words.push(self.bytes.len() as i64);
     }
 
+    /// Appends the value at this position in a column of the same type, or of one that Iceberg promotes to it.
+    pub fn push_value(&mut self, source: &Column, index: usize) {
+        if self.has_bytes { self.push_bytes(source.bytes_at(index)) } else { self.push_word(source.words[index]) }
+    }
+
+    /// The definition level and the repetition level of each entry.
+    pub fn levels(&self) -> impl Iterator<Item = (i16, i16)> {
+        self.definitions.iter().copied().zip(self.repetitions.iter().copied())
+    }
+
     /// The number of entries, including nulls.
     pub fn entries(&self) -> usize {
         self.definitions.len()

@@ -2,14 +2,60 @@
 //!
 //! A *shape* is a declared type in the model that all formats share. The default shape leaves the type open.
 
+use std::sync::Arc;
+
 use serde_json::Value as Json;
 
 use crate::shape::Budget;
 use crate::{Kind, Shape};
 
 pub(crate) fn shape(text: &str) -> Shape {
+    let has_formats = false;
+    map(text, has_formats)
+}
+
+/// The shape of a JSON Schema with the types that its columns in a table have. `text` is the schema. A string with the
+/// format `date-time` or `date` is such a time. A union of numbers and strings, such as Pydantic's `Decimal`, is a string,
+/// which holds both exactly.
+pub fn with_column_types(shape: &Shape, text: &str) -> Shape {
+    let has_formats = true;
+    retyped(shape, &map(text, has_formats))
+}
+
+fn retyped(shape: &Shape, formatted: &Shape) -> Shape {
+    let mut result = shape.clone();
+    let unknown = Shape::default();
+    for (index, child) in result.children.iter_mut().enumerate() {
+        let position = if shape.kind == Some(Kind::Struct) { formatted.position(&child.name) } else { Some(index) };
+        let other = position.and_then(|position| formatted.children.get(position));
+        *child = Arc::new(retyped(child, other.map_or(&unknown, |other| &**other)));
+    }
+
+    let kinds = || shape.alternatives.iter().map(|alternative| alternative.kind);
+    let is_number_or_text =
+        |kind| matches!(kind, Some(Kind::Int | Kind::Long | Kind::Float | Kind::Double | Kind::String));
+    if kinds().any(|kind| kind == Some(Kind::String)) && kinds().all(is_number_or_text) {
+        result.kind = Some(Kind::String);
+        result.alternatives.clear();
+    }
+    // The flag lets a table keep the string column that an earlier release has given the field.
+    match (shape.kind, formatted.kind) {
+        (Some(Kind::String), Some(Kind::Date | Kind::TimestampTz)) => {
+            result.kind = formatted.kind;
+            result.is_inferred_too = true;
+        }
+        (Some(Kind::List | Kind::Map), _) => {
+            result.is_inferred_too |= result.children.iter().any(|part| part.is_inferred_too);
+        }
+        _ => {}
+    }
+    result
+}
+
+fn map(text: &str, has_formats: bool) -> Shape {
     let Ok(root) = serde_json::from_str::<Json>(text) else { return Shape::default() };
-    let shape = Mapper { root: &root, references: Vec::new(), budget: Budget::default() }.shape_of(&root, 0);
+    let mut mapper = Mapper { root: &root, references: Vec::new(), budget: Budget::default(), has_formats };
+    let shape = mapper.shape_of(&root, 0);
     // The members of the top-level object are columns, also where it is a map.
     if shape.kind == Some(Kind::Map) { Shape::default() } else { shape }
 }
@@ -20,6 +66,8 @@ struct Mapper<'a> {
     references: Vec<&'a str>,
     /// Limits the number of types and their depth.
     budget: Budget,
+    /// Whether a string's `format` can make it a time.
+    has_formats: bool,
 }
 
 impl<'a> Mapper<'a> {
@@ -62,6 +110,8 @@ impl<'a> Mapper<'a> {
             name => name.as_str(),
         };
         match (name, node["properties"].as_object()) {
+            (Some("string"), _) if self.has_formats && node["format"] == "date-time" => Shape::of(Kind::TimestampTz),
+            (Some("string"), _) if self.has_formats && node["format"] == "date" => Shape::of(Kind::Date),
             (Some("string"), _) => Shape::of(Kind::String),
             (Some("boolean"), _) => Shape::of(Kind::Boolean),
             (Some("integer"), _) => Shape::of(Kind::Long),

@@ -17,6 +17,7 @@ mod time_text;
 
 pub use datum::Datum;
 pub use envelope::{key_payload, may_be_envelope, payload_of, scanner, split_envelope};
+pub use json_schema::with_column_types;
 pub use kind::Kind;
 pub use shape::{Detail, Encoding, MAX_DEPTH, Shape, VALUE_COLUMN};
 pub use time_text::time_text;

@@ -14,10 +14,12 @@ use crate::error::{Error, Result};
 use crate::options::{ADOPTED_ROWS_PROPERTY, Mode};
 use crate::rows::{FormerTypes, KafkaColumn, Renames, Report, check_schema, kafka_field};
 use crate::topics::Topic;
-use crate::writer::{KeyNames, KeyTypes, Read, ReadReport, Unproven};
+use crate::writer::{KeyNames, KeyTypes, Read, ReadReport, Unproven, Versions};
 
 /// The key in each snapshot's summary, and of the table property that outlives the snapshots.
 pub(crate) const KEY: &str = "vltava.progress";
+/// The start of the obstacle of a table with a row for each key, whose topic has lost records before its first commit.
+pub(crate) const CUT: &str = "the topic's oldest records have been deleted, so a new table with a row for each key";
 const MOVED: &str = "another cluster writes the table since a mirror's switch, so resume or drop it there; here, give \
     the service another `namespace`, or run";
 const ROLLED_BACK: &str = "it was rolled back to a snapshot whose offsets are unknown, so it may lack rows";
@@ -107,6 +109,11 @@ pub(crate) struct Progress {
     /// Bit strings start with their highest byte. The tables of earlier releases keep Debezium's order until a reset.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) reorders_bits: bool,
+    /// A key has had records in several partitions.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_moved_keys: bool,
+    #[serde(default, skip_serializing_if = "Versions::is_empty")]
+    pub(crate) versions: Versions,
 }
 
 /// Why an upsert table may have rows of deleted keys, until it has been reconciled with the log.
@@ -178,7 +185,19 @@ impl Progress {
             last_read: None,
             empty_columns: BTreeSet::new(),
             reorders_bits: true,
+            has_moved_keys: false,
+            versions: Versions::default(),
         }
+    }
+
+    /// Like [`Progress::initial`], but a table with a row for each key needs the whole log, because a key's last record
+    /// can be of any age. If retention has deleted records, it has an obstacle.
+    pub(crate) fn before_first_commit(topic: &Topic, mode: Option<Mode>, now_ms: i64) -> Progress {
+        let mut progress = Progress::initial(topic, now_ms);
+        if mode.is_some_and(|mode| mode != Mode::Append) {
+            progress.positions.fill(Position::default());
+        }
+        progress
     }
 
     /// That of a table without rows that continues at the log's end. `topic` must know all its logs.
@@ -265,9 +284,18 @@ impl Progress {
         // `compares_values` means that keys in JSON are compared by their values instead of their bytes.
         // `tombstone_retention_ms` is set exactly if the topic is compacted.
         let has_old_keys = !self.key_names.is_empty() || self.key_types.compares_values;
-        (has_old_keys && topic.tombstone_retention_ms.is_some()).then_some(
-            "a key column was renamed or retyped, and compaction keeps the old keys' records after their deletes",
-        )
+        let causes = [
+            (
+                has_old_keys,
+                "a key column was renamed or retyped, and compaction keeps the old keys' records after their deletes",
+            ),
+            (
+                self.has_moved_keys && self.newest_delete_ms.is_some(),
+                "keys have moved to other partitions, and compaction keeps their earlier records after their deletes",
+            ),
+        ];
+        let is_compacted = topic.tombstone_retention_ms.is_some();
+        causes.into_iter().find(|(applies, _)| *applies && is_compacted).map(|(_, cause)| cause)
     }
 
     /// Whether files may have values in columns that the schema has lost. A merge would drop those for good.
@@ -343,6 +371,13 @@ impl Progress {
     fn obstacle_in(&self, topic: &Topic, partition: usize) -> Option<String> {
         let log = topic.logs[partition]?;
         let Position(offset, epoch) = self.positions.get(partition).copied().unwrap_or_default();
+        if offset < log.start && self.commit.is_empty() {
+            return Some(format!(
+                "{CUT} would lack the keys that have not changed since; accept that with `vltava tables resume {}`, and \
+                 then have the source send all its rows again, as `vltava connect snapshot` does for a captured table",
+                topic.name
+            ));
+        }
         if offset < log.start {
             let last = log.start - 1;
             return Some(format!(
@@ -376,6 +411,8 @@ impl Progress {
             key_types: self.key_types.clone(),
             former_types: self.former_types.clone(),
             foreign_rows: self.foreign_rows,
+            has_moved_keys: self.has_moved_keys,
+            versions: self.versions.clone(),
             is_edited: self.is_edited,
             unproven: self.unproven.clone().map(Unproven::accepted),
             lost_below: self.lost_below.clone(),

@@ -49,7 +49,7 @@ pub async fn write_deleted_positions(files: &Files, data: &DataFile, positions: 
 }
 
 /// Appends the positions that a delete file names for the data file with this URL.
-pub(crate) async fn read_deleted_positions(
+pub async fn read_deleted_positions(
     files: &Files,
     deletes: &DataFile,
     data_path: &str,

@@ -7,8 +7,7 @@ mod read;
 mod statistics;
 mod write;
 
-pub(crate) use deletes::read_deleted_positions;
-pub use deletes::write_deleted_positions;
+pub use deletes::{read_deleted_positions, write_deleted_positions};
 pub use parquet_writer::ParquetWriter;
 pub use read::DataReader;
 pub use write::DataWriter;

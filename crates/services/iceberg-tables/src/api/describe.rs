@@ -163,7 +163,11 @@ impl Stored {
             .find(|condition| condition.name == TABLE_STALLED.name)
             .map(|condition| condition.cause.clone());
         // An obstacle is a reason why the table cannot continue until an operator resumes it, such as deleted records.
-        let obstacle = self.progress.as_ref().zip(topic).and_then(|(progress, topic)| progress.obstacle(topic));
+        let obstacle = topic.and_then(|topic| match &self.progress {
+            Some(progress) => progress.obstacle(topic),
+            // The time does not affect the obstacle.
+            None => Progress::before_first_commit(topic, self.mode, 0).obstacle(topic),
+        });
         // A table that cannot be loaded cannot be written either, unless the load has only missed this request's
         // deadline.
         let stall = self.failure.clone().filter(|_| !self.is_late).or(stall);

@@ -137,6 +137,7 @@ pub(crate) async fn start_over(
     // type.
     let mut strays = Strays::default();
     let mut is_json = true;
+    let mut avro_type = None;
 
     // A rebuild skips the records that an earlier `empty` has discarded.
     let is_kept = |record: &&ConsumerRecord| {
@@ -157,6 +158,10 @@ pub(crate) async fn start_over(
         is_json = matches!(value, Value::Json(_, None));
         if let Value::Json(text, None) = &value {
             strays.count(text);
+        }
+
+        if let Value::Typed(_, shape) = &value {
+            avro_type = decoder.avro_type(shape).ok().flatten();
         }
 
         // `value` is only the row. The envelope is the whole change event, which also has the time in the source
@@ -200,7 +205,8 @@ pub(crate) async fn start_over(
     // rolled the table back to an older snapshot, whose rows the present columns may not show.
     let columns_commit = if schema.is_some() { Some(commit.clone()) } else { stored.columns_commit };
     let renames = rows.renames.clone();
-    let progress = Progress { commit, was_reset: true, columns_commit, renames, former_types, ..progress };
+    let versions = stored.versions.without_rows(avro_type);
+    let progress = Progress { commit, was_reset: true, columns_commit, renames, former_types, versions, ..progress };
     lake.commit(table, Change { schema, removes_all: true, ..Change::default() }, Some(&progress)).await.map(drop)
 }
 

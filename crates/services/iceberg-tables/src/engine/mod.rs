@@ -39,7 +39,7 @@ use self::scan::Scans;
 use crate::Shared;
 use crate::error::{Error, Result};
 use crate::lake::TableState;
-use crate::progress::Position;
+use crate::progress::{CUT, Position};
 use crate::repair::Repair;
 use crate::writer::Writer;
 
@@ -322,7 +322,7 @@ impl Engine {
             Error::Stopped(_) if !was_stopped => TICK,
             // Only the cause has the remedy. After the `drop` that `table-stopped` offers, the table would stop again.
             // `UNPROVEN` starts the cause if a connector cannot prove which column of its source is which.
-            Error::Stopped(cause) if cause.starts_with(crate::writer::UNPROVEN) => {
+            Error::Stopped(cause) if cause.starts_with(crate::writer::UNPROVEN) || cause.starts_with(CUT) => {
                 slot.retry.lasting(TABLE_STALLED.because(cause).topic(name)).min(RECHECK_INTERVAL)
             }
             // `lasting` announces the condition at once, and `passing` only if the failure continues. Both return the

@@ -74,6 +74,19 @@ impl Layout {
         if self.routes.is_empty() { None } else { self.routes.get(&parent.id) }
     }
 
+    /// The id of the struct, the name and the positions of the columns of each field that has several.
+    pub(super) fn fields_with_further_columns(&self) -> impl Iterator<Item = (i32, &str, &[usize])> {
+        self.routes.iter().flat_map(|(parent_id, routes)| {
+            let split = routes.iter().filter(|(_, positions)| positions.len() > 1);
+            split.map(move |(name, positions)| (*parent_id, name.as_str(), positions.as_slice()))
+        })
+    }
+
+    /// Whether `vltava.table.columns` names this column.
+    pub(super) fn is_declared(&self, id: i32) -> bool {
+        self.declared_ids.contains(&id)
+    }
+
     /// Gives a new field of the struct with this id its declared members.
     pub(super) fn declare_members(&self, parent_id: i32, field: &mut Field) {
         for (_, declared) in self.waiting.iter().filter(|(id, _)| *id == parent_id) {

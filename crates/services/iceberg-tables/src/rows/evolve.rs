@@ -9,7 +9,7 @@ use iceberg::{Field, Kind, Schema};
 use types::SharedSort;
 
 use super::names::{self, Names};
-use super::{KAFKA, Rows, sources};
+use super::{Join, KAFKA, Rows, sources};
 use crate::values::MAX_DEPTH;
 
 /// JSON objects that are used as maps would otherwise add columns without end.
@@ -76,17 +76,7 @@ impl Rows {
         // A rename frees a name that a new field may have, so the stable sort puts the renames first.
         changes.shared_sort_by_key(|change| !matches!(change, SchemaChange::Rename { .. }));
 
-        let root = self.schema.root();
-        let mut draft = Draft {
-            rows: self,
-            root: root.clone(),
-            last_id: self.last_id,
-            // A new column may not take the name of a partition field.
-            names: Names::of(root, &self.partition_fields),
-            free_columns: max_columns.saturating_sub(root.columns.len()),
-            filled_entries: 0,
-            doubles: Vec::new(),
-        };
+        let mut draft = self.draft(max_columns);
         let root_id = 0;
         for change in changes {
             match change {
@@ -122,9 +112,46 @@ impl Rows {
         self.follow_schema();
         Ok(true)
     }
+
+    /// The schema with each joined column in place of the columns of its split.
+    pub(crate) fn schema_with(&self, joins: &[Join<'_>]) -> Schema {
+        let mut draft = self.draft(MAX_COLUMNS);
+        for join in joins {
+            draft.join(join);
+        }
+        Schema::new(draft.root.children)
+    }
+
+    fn draft(&self, max_columns: usize) -> Draft<'_> {
+        let root = self.schema.root();
+        Draft {
+            rows: self,
+            root: root.clone(),
+            last_id: self.last_id,
+            // A new column may not take the name of a partition field.
+            names: Names::of(root, &self.partition_fields),
+            free_columns: max_columns.saturating_sub(root.columns.len()),
+            filled_entries: 0,
+            doubles: Vec::new(),
+        }
+    }
 }
 
 impl Draft<'_> {
+    fn join(&mut self, join: &Join<'_>) {
+        let Some((parent, ..)) = find(&mut self.root, join.split.parent_id) else { return };
+        let ids = join.split.ids();
+        parent.children.retain(|column| !ids[1..].contains(&column.id));
+        let Some(position) = parent.children.iter().position(|column| column.id == ids[0]) else { return };
+        parent.children[position] = join.column.clone();
+
+        // If the field's first column has no numbers, the suffix of the joined one must follow its type.
+        let field = sources::source_name(&join.column).into_owned();
+        if sources::named(parent, &field).first() != Some(&position) {
+            self.rename_all(join.split.parent_id, &[(field.clone(), field)]);
+        }
+    }
+
     /// Adds a column for a new field. It does nothing if the struct is gone, or already has the field.
     fn add(&mut self, parent_id: i32, mut field: Field) -> Result<(), Full> {
         let Some((parent, ..)) = find(&mut self.root, parent_id) else { return Ok(()) };

@@ -129,12 +129,13 @@ impl Row<'_> {
     }
 
     /// Whether a value of another JSON type is converted: for a type that a user has chosen, for a record without a
-    /// schema that is older than the schema of a rebuilt table (`is_replayed`), and for a mixed list in a string
-    /// column.
+    /// schema that is older than the schema of a rebuilt table (`is_replayed`), and in a string column, for a mixed
+    /// list and for the number of a JSON Schema's union.
     fn converts_to(&self, field: &Field, text: &str) -> bool {
         self.layout.is_chosen(field.id)
             || (self.is_replayed && !self.has_schema)
             || (field.kind == Kind::String && self.is_valid_mixed_list(text))
+            || (field.kind == Kind::String && self.has_schema && matches!(text.as_bytes(), [b'-' | b'0'..=b'9', ..]))
     }
 
     /// No list can hold the elements of a tuple such as `["a", 1]`, so it becomes JSON text.

@@ -1,8 +1,8 @@
 //! Turns records into rows, and grows the table's schema as they need.
 //!
 //! A value that is valid in its source reaches a column. If the source changes a type in a way that Iceberg cannot follow,
-//! the field gets a further column. Any other value is null, `_kafka.error` names it, and `_kafka.value` has the record's
-//! raw value.
+//! the field gets a further column, which the commit joins with the first if both have numbers. Any other value is null,
+//! `_kafka.error` names it, and `_kafka.value` has the record's raw value.
 //!
 //! A `Shape` is the type that a record's schema declares, and a `Binding` maps it to columns. As in Parquet, each entry
 //! of a column has a definition level, which counts the parts of its path that are present, and a repetition level,
@@ -14,8 +14,10 @@ mod convert;
 mod errors;
 mod evolve;
 mod fields;
+mod fills;
 mod further;
 mod identity;
+mod joins;
 mod json;
 mod names;
 mod rebuild;
@@ -43,8 +45,10 @@ pub(crate) use self::convert::text_of;
 pub(crate) use self::errors::{Errors, Problem, Report};
 pub(crate) use self::evolve::Full;
 use self::evolve::{MAX_COLUMNS, SchemaChange};
+pub(crate) use self::fills::Fill;
 pub(crate) use self::further::FormerTypes;
 use self::identity::Translation;
+pub(crate) use self::joins::{Join, Split};
 use self::json::{NO_COLUMN, OTHER_TYPE};
 use self::renames::PresentNames;
 pub(crate) use self::renames::Renames;
@@ -246,7 +250,30 @@ struct Row<'a> {
     excluded: Vec<(i32, Kind)>,
 }
 
-impl Row<'_> {
+impl<'a> Row<'a> {
+    /// A row of a record without any history.
+    #[inline]
+    fn new(columns: &'a mut [Column], seen: &'a mut Vec<bool>, layout: &'a Layout, kafka_id: i32) -> Row<'a> {
+        Row {
+            columns,
+            seen,
+            layout,
+            kafka_id,
+            present_names: &[],
+            is_replayed: false,
+            has_valid_types: false,
+            has_schema: false,
+            has_former_types: false,
+            entries: 0,
+            misfit: None,
+            found: None,
+            keeps_raw: false,
+            changes: Vec::new(),
+            further: Vec::new(),
+            excluded: Vec::new(),
+        }
+    }
+
     /// Appends a null, or an empty list or map, to all columns of a field.
     #[inline]
     fn levels(&mut self, field: &Field, definition: i16, repetition: i16) {
@@ -356,6 +383,16 @@ impl Rows {
         self.bindings.clear();
     }
 
+    /// Continues with the schema of a commit that has joined columns. There must be no buffered rows.
+    pub(crate) fn set_schema(&mut self, schema: Schema, last_id: i32) {
+        assert_eq!(self.batch.rows, 0);
+        self.batch = Batch::of(&schema);
+        self.schema = schema;
+        self.last_id = last_id;
+        self.last_written_id = last_id;
+        self.follow_schema();
+    }
+
     /// Takes the rows to write them to a file.
     pub(crate) fn take(&mut self) -> Batch {
         if self.has_valid_types {
@@ -457,22 +494,12 @@ impl Rows {
             let root = self.schema.root();
             self.seen.clear();
             let mut row = Row {
-                columns: &mut self.batch.columns,
-                seen: &mut self.seen,
-                kafka_id: root.children[self.kafka].id,
-                layout: &self.layout,
                 present_names: &terms.present_names,
                 is_replayed: self.is_replayed,
                 has_valid_types: self.has_valid_types && shape.is_none(),
                 has_schema: shape.is_some(),
                 has_former_types: !self.former_types.is_empty(),
-                entries: 0,
-                misfit: None,
-                found: None,
-                keeps_raw: false,
-                changes: Vec::new(),
-                further: Vec::new(),
-                excluded: Vec::new(),
+                ..Row::new(&mut self.batch.columns, &mut self.seen, &self.layout, root.children[self.kafka].id)
             };
 
             let written = match (value, &binding) {

@@ -92,7 +92,7 @@ pub(super) fn kind_of_number(text: &str, is_integer: bool) -> Option<Kind> {
 }
 
 /// The unscaled value and the scale of a JSON number, without trailing zeros.
-fn decimal_of(text: &str) -> Option<(i128, i64)> {
+pub(super) fn decimal_of(text: &str) -> Option<(i128, i64)> {
     let (sign, digits, exponent) = parts(text)?;
     let significant = digits.trim_end_matches('0');
     if significant.is_empty() {

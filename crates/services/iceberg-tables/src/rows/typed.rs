@@ -41,7 +41,7 @@ impl Row<'_> {
     /// Appends one value to its column. A value that does not fit becomes a null, and gives the row an error.
     /// `field` is the value's place in the table's schema. Each leaf field has one column, with a definition and a
     /// repetition level for each entry, as in Parquet.
-    fn typed(
+    pub(super) fn typed(
         &mut self,
         field: &Field,
         shape: &Shape,

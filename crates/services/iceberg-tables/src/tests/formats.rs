@@ -204,6 +204,26 @@ async fn json_schema_gives_each_type_of_a_union_a_column() {
 }
 
 #[tokio::test]
+async fn json_schema_gives_times_their_type_and_a_decimal_one_column() {
+    let time = json!({"type": "string", "format": "date-time"});
+    let properties = json!({
+        "at": {"anyOf": [time, {"type": "null"}]},
+        "days": {"type": "array", "items": {"type": "string", "format": "date"}},
+        "old": time,
+        "total": {"anyOf": [{"type": "number"}, {"type": "string"}]},
+    });
+    let world = world(SchemaType::Json, &[json!({"type": "object", "properties": properties}).to_string()]).await;
+    world.commit_values([r#"{"old":"kept"}"#]).await;
+    let first =
+        br#"{"at":"1970-01-01T01:00:01+01:00","days":["1970-01-03"],"old":"1970-01-01T00:00:00Z","total":"1.50"}"#;
+    world.commit_values([framed(1, first), framed(1, br#"{"total":2.25}"#)]).await;
+
+    assert_eq!(world.columns().await, "old: string, at: timestamptz, days: list<date>, total: string");
+    let expected = json!({"at": 1_000_000, "days": [2], "old": "1970-01-01T00:00:00Z", "total": "1.50"});
+    assert_eq!(world.rows().await[1..], [(expected, None), (json!({"total": "2.25"}), None)]);
+}
+
+#[tokio::test]
 async fn json_schema_declares_columns_and_other_members_are_inferred() {
     let properties = json!({"price": {"type": "number"}, "tags": {"type": "array", "items": {"type": "string"}}});
     let world = world(SchemaType::Json, &[json!({"type": "object", "properties": properties}).to_string()]).await;

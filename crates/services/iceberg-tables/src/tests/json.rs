@@ -41,10 +41,11 @@ fn is_same(row: &Value, value: &Value) -> bool {
     match (row, value) {
         (Value::Null, _) => is_empty(value),
         (Value::Object(own), Value::Object(other)) => {
-            // Of the columns `k0` and `k0_double`, only one has a value.
-            let fields: Map<_, _> = own.iter().map(|(name, it)| (name[..2].to_owned(), it.clone())).collect();
-            let is_same_in = |key| is_same(fields.get(key).unwrap_or(&Value::Null), &value[key]);
-            fields.len() == own.len() && fields.keys().chain(other.keys()).all(is_same_in)
+            own.keys().chain(other.keys()).all(|key| is_same(&row[key], &value[key]))
+        }
+        // This is a decimal.
+        (Value::String(own), Value::Number(other)) => {
+            own.parse().ok() == other.as_f64() && data::decimal::has_same_digits(own, &other.to_string())
         }
         (Value::Array(own), Value::Array(other)) => {
             own.len() == other.len() && own.iter().zip(other).all(|(a, b)| is_same(a, b))
@@ -98,18 +99,15 @@ async fn numbers_keep_their_digits() {
             r#"{"p":1e-400}"#,
         ])
         .await;
-    assert_eq!(
-        world.columns().await,
-        "n: long, p: double, big: decimal(38, 0), fine: decimal(38, 22), n_double: double, p_long: long"
-    );
+    assert_eq!(world.columns().await, "n: double, p: decimal(38, 2), big: decimal(38, 0), fine: decimal(38, 22)");
     let rows = world.rows().await;
     assert_eq!(
         rows[0],
-        (json!({"n": 2, "p": 2.0, "big": "18446744073709551617", "fine": "0.1234567890123456789012"}), None)
+        (json!({"n": 2.0, "p": "2.00", "big": "18446744073709551617", "fine": "0.1234567890123456789012"}), None)
     );
-    assert_eq!(rows[1], (json!({"p": 2.75}), None));
-    assert_eq!(rows[2], (json!({"n_double": 2.75, "p": 3.0}), None));
-    assert_eq!(rows[3], (json!({"n_double": 20.0, "p_long": 9_007_199_254_740_993_i64}), None));
+    assert_eq!(rows[1], (json!({"p": "2.75"}), None));
+    assert_eq!(rows[2], (json!({"n": 2.75, "p": "3.00"}), None));
+    assert_eq!(rows[3], (json!({"n": 20.0, "p": "9007199254740993.00"}), None));
     for (data, error) in &rows[4..] {
         assert_eq!((data, error.as_deref().and_then(|it| it.split(':').next())), (&json!({}), Some("p (double)")));
     }
@@ -121,10 +119,10 @@ async fn stray_and_empty_values_change_no_column() {
     world.commit_values([r#"{"n":1,"l":[1],"s":{"a":1},"metadata":{},"tags":[],"more":{"a":[null]}}"#]).await;
     world.commit_values([r#"{"n":"n/a"}"#, r#"{"l":[true]}"#, r#"{"s":[]}"#, r#"{"l":[1,2.5]}"#]).await;
 
-    assert_eq!(world.columns().await, "n: long, l: list<long>, s: struct<a: long>, l_list_double: list<double>");
+    assert_eq!(world.columns().await, "n: long, l: list<double>, s: struct<a: long>");
     let rows = world.rows().await;
     assert_eq!(Vec::from_iter(rows.iter().map(|(_, error)| error.is_some())), [false, true, true, false, false]);
-    assert_eq!(rows[4].0, json!({"l_list_double": [1.0, 2.5]}));
+    assert_eq!(rows[4].0, json!({"l": [1.0, 2.5]}));
 }
 
 #[tokio::test(start_paused = true)]

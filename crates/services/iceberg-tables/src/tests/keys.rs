@@ -11,7 +11,7 @@ use types::Uuid;
 use vltava_client::ConsumerRecord;
 
 use super::{PLACEHOLDER, TOPIC, World, append, record, seeds};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::lake::TableState;
 use crate::maintenance::merge_and_trim;
 use crate::options::Mode;
@@ -557,5 +557,33 @@ async fn placeholder_whose_value_may_have_been_missed_is_reported() {
             (Some(found), Some(cause)) => assert!(found.contains(cause), "{found}"),
             other => panic!("{other:?}"),
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn rebuild_needs_consent_once_a_key_has_moved_and_keys_are_deleted() {
+    for (partition, commits_between) in [(0, true), (1, true), (1, false)] {
+        let mut topic = Compacted::new(1, Mode::Upsert, 2).await;
+        topic.produce(0, "a", Some(json!(1)));
+        if commits_between {
+            topic.catch_up().await;
+        }
+        topic.produce(partition, "a", None);
+        let progress = topic.catch_up().await;
+        assert!(topic.values().await.is_empty());
+        assert_eq!(progress.edits(&topic.world.topic).is_some(), partition == 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_table_with_a_row_for_each_key_stops_if_the_log_has_lost_records() {
+    for (mode, stops) in [("append", false), ("upsert", true)] {
+        let mut world = World::new(1, &[("mode", mode)], None);
+        world.topic.logs[1].as_mut().unwrap().start = 5;
+        let mut writer = world.open(&world.process()).await.unwrap();
+        let outcome = append(&mut writer, &record(0, 0, Some("a".into()), Some("{}".into()))).await;
+        let errors = [outcome.err(), world.open(&world.process()).await.err()];
+        let has_remedy = |error: &Error| error.to_string().contains("`vltava tables resume events`");
+        assert_eq!(errors.map(|error| error.as_ref().map(has_remedy)), [stops.then_some(true); 2]);
     }
 }

@@ -1,6 +1,7 @@
 //! A value that is valid in its source reaches a column, whatever happens to its field's type and name.
 
 use bytes::Bytes;
+use data::decimal::has_same_digits;
 use formats::schema::SchemaType;
 use runtime::Random;
 use serde_json::{Value, json};
@@ -61,9 +62,14 @@ async fn each_value_is_in_one_column_after_any_changes_of_its_type() {
         assert_eq!(rows.len(), chosen.len());
         for ((row, error), (.., expected)) in rows.iter().zip(chosen) {
             let found: Vec<&Value> = row.as_object().unwrap().values().collect();
-            // An int can be in a double column that contains its type.
-            let is_same =
-                |it: &Value| it == expected || (it.is_f64() && expected.is_i64() && it.as_f64() == expected.as_f64());
+            // A number can be in a column of another number type, where a decimal is read as text.
+            let text = |it: &Value| it.as_str().map_or(it.to_string(), str::to_owned);
+            let is_number = |it: &Value| it.is_number() || text(it).contains('.') || text(it) == text(expected);
+            let is_same_number = |it: &Value| {
+                let [own, other] = [it, expected].map(|it| text(it).parse::<f64>().ok());
+                is_number(it) && own.is_some() && own == other && has_same_digits(&text(it), &text(expected))
+            };
+            let is_same = |it: &Value| it == expected || is_same_number(it);
             assert!(matches!(found[..], [only] if is_same(only)) && error.is_none(), "seed {seed}: {row} {error:?}");
         }
     }
@@ -102,13 +108,13 @@ async fn declared_column_is_promoted_or_gets_a_further_one_for_a_value_that_it_c
 }
 
 #[tokio::test(start_paused = true)]
-async fn rebuild_joins_whole_numbers_and_fractions() {
+async fn rebuild_keeps_whole_numbers_and_fractions_in_one_column() {
     let world = World::new(1, &[], None);
     let log = [r#"{"price":10}"#, r#"{"price":10.5}"#, r#"{"price":11}"#].map(Vec::from);
     for value in &log {
         world.commit_values([value.clone()]).await;
     }
-    assert_eq!(world.columns().await, "price: long, price_double: double");
+    assert_eq!(world.columns().await, "price: double");
 
     world.rebuild(&log).await;
     assert_eq!(world.rows().await, [10.0, 10.5, 11.0].map(|price| (json!({"price": price}), None)));

@@ -17,6 +17,7 @@ mod reads;
 mod renames;
 mod repairs;
 mod resets;
+mod rewrites;
 mod service;
 mod signing;
 mod tokens;

@@ -5,15 +5,16 @@
 
 pub(crate) mod bits;
 pub(crate) mod debezium;
+pub(crate) mod defaults;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use formats::schema::Schema as Registered;
 use formats::wire::{SchemaId, VALUE_HEADER, seems_framed};
-use formats::{Lookup, Payload};
+use formats::{Codec, Lookup, Payload};
 pub(crate) use record_types::{Datum, Encoding, MAX_DEPTH, Shape, VALUE_COLUMN, scanner, split_envelope};
-use record_types::{avro, connect, may_be_envelope, payload_of, protobuf};
+use record_types::{avro, connect, may_be_envelope, payload_of, protobuf, with_column_types};
 use vltava_client::ConsumerRecord;
 
 use crate::options::Format;
@@ -86,6 +87,35 @@ impl Decoder {
         }
     }
 
+    /// The name of the Avro type that a recently decoded value has, and the id of its schema. `None` for another format.
+    /// Like `decode`, it fails with the id of a schema that must be fetched first.
+    pub(crate) fn avro_type(&self, shape: &Arc<Shape>) -> Result<Option<(String, SchemaId)>, SchemaId> {
+        let Some((ShapeKey::Registered(id, _), ..)) =
+            self.shapes.iter().find(|(_, known, _)| Arc::ptr_eq(known, shape))
+        else {
+            return Ok(None);
+        };
+        // A top-level union has no name.
+        Ok(self.avro_codec(*id)?.map(|codec| (codec.schema().record_name().unwrap_or_default(), *id)))
+    }
+
+    /// The shape of an Avro schema. `None` if the registry no longer has it.
+    pub(crate) fn avro_shape(&self, id: SchemaId) -> Result<Option<Shape>, SchemaId> {
+        Ok(self.avro_codec(id)?.map(|codec| Shape::of_codec(&codec).0))
+    }
+
+    fn avro_codec(&self, id: SchemaId) -> Result<Option<Codec>, SchemaId> {
+        let mut header = Vec::new();
+        id.write(&mut header);
+        match self.registry.as_ref().map(|registry| registry.open_cached(&[], Some(&header))) {
+            Some(Ok(Lookup::Missing(id))) => Err(id),
+            Some(Ok(Lookup::Ready(payload))) if matches!(payload.codec.schema(), Registered::Avro(_)) => {
+                Ok(Some(payload.codec))
+            }
+            _ => Ok(None),
+        }
+    }
+
     /// Caches a shape, in place of the oldest one if the cache is full. Returns it with its flag `is_connect`.
     fn remember(&mut self, key: ShapeKey, shape: Shape, is_connect: bool) -> (Arc<Shape>, bool) {
         let shape = Arc::new(shape);
@@ -104,7 +134,11 @@ impl Decoder {
         let (shape, is_connect) = match self.shapes.iter().find(|(key, ..)| is_key(key)) {
             Some((_, shape, is_connect)) => (shape.clone(), *is_connect),
             None => {
-                let (shape, is_connect) = Shape::of_codec(&payload.codec);
+                let (mut shape, is_connect) = Shape::of_codec(&payload.codec);
+                if matches!(schema, Registered::Json(_)) && !is_connect {
+                    let normalize = false;
+                    shape = with_column_types(&shape, &schema.stored_text(normalize));
+                }
                 self.remember(ShapeKey::Registered(payload.id, name.to_owned()), shape, is_connect)
             }
         };

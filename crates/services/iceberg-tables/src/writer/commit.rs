@@ -14,6 +14,7 @@ use iceberg::{Change, LiveFiles, Table};
 use types::canary::planted;
 
 use super::create::check_vacant;
+use super::rewrite::Rewrite;
 use super::upserts::Findings;
 use super::{Target, Writer};
 use crate::error::{Error, Result};
@@ -85,8 +86,9 @@ impl Writer {
         }
 
         let mut failures = 0;
+        let mut rewrite = Rewrite::default();
         let table = loop {
-            let error = match self.attempt().await {
+            let error = match self.attempt(&mut rewrite).await {
                 Ok(table) => break table,
                 // Only the errors of the catalog, the store or a local file are retried. They include a conflict with
                 // another commit.
@@ -108,6 +110,8 @@ impl Writer {
         // the writer takes these fields from the committed table.
         let stored = Progress::of(&table)?;
         self.progress.is_edited = stored.as_ref().and_then(|progress| progress.is_edited);
+        self.progress.columns_commit = stored.as_ref().and_then(|progress| progress.columns_commit.clone());
+        self.progress.has_moved_keys = stored.as_ref().is_some_and(|progress| progress.has_moved_keys);
         let has_ended_read = self.has_ended_read();
         self.progress.read = stored.as_ref().and_then(|progress| progress.read.clone());
         self.progress.last_read = stored.as_ref().and_then(|progress| progress.last_read.clone());
@@ -131,6 +135,12 @@ impl Writer {
         target.pending = Vec::new();
         target.pending_since_ms = None;
         target.upserts.clear();
+        target.fills.clear();
+        target.kept_splits.extend(rewrite.kept_splits);
+        if let Some(schema) = rewrite.schema {
+            let last_id = target.last_column_id.max(schema.root().last_id());
+            target.rows.set_schema(schema, last_id);
+        }
         target.schema_id = table.metadata.current_schema_id;
         target.last_column_id = target.rows.last_id;
 
@@ -167,8 +177,19 @@ impl Writer {
         if is_same { Ok(()) } else { Err(Error::Superseded) }
     }
 
+    /// Fails if maintenance may have deleted the files that were begun at this time. Call it after loading the table,
+    /// because maintenance commits a snapshot before it deletes files.
+    fn check_fresh(&self, begun_ms: Option<i64>) -> Result<()> {
+        if begun_ms.is_some_and(|begun_ms| !self.lake.is_fresh(begun_ms)) {
+            return Err(Error::Unavailable(
+                "its files were not committed within half of `orphan.retention.ms`".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
     /// Makes one attempt at the commit, and returns the table that has it.
-    async fn attempt(&self) -> Result<Table> {
+    async fn attempt(&self, rewrite: &mut Rewrite) -> Result<Table> {
         // The index finds the row that an upsert replaces. Maintenance takes the same lock for its commits.
         let mut index = self.state.index.lock().await;
         let table = self.lake.catalog.load(&self.table_name).await?.ok_or(Error::Superseded)?;
@@ -179,29 +200,49 @@ impl Writer {
 
         self.check(Some(&table))?;
         let target: &Target = self.target.as_ref().ok_or(Error::Superseded)?;
-        // This comes after the load, because maintenance commits a snapshot before it deletes files.
-        if target.pending_since_ms.is_some_and(|since_ms| !self.lake.is_fresh(since_ms)) {
-            return Err(Error::Unavailable(
-                "its files were not committed within half of `orphan.retention.ms`".to_owned(),
-            ));
-        }
+        self.check_fresh(target.pending_since_ms)?;
 
         let log = self.due_log_keys();
         // An upsert table deletes rows for the keys that it has touched, for a scan's result, and at the end of a read.
         let has_deletes =
             target.mode != Mode::Append && (target.upserts.memory() > 0 || log.is_some() || self.has_ended_read());
         let timestamp_id = kafka_field(&target.rows.schema, KafkaColumn::Timestamp).id;
-        let live = if has_deletes { table.live_files(timestamp_id).await? } else { LiveFiles::default() };
+        // A read gives each field a column of its exact type, and then removes the others.
+        let splits = if self.progress.read.is_none() { target.splits() } else { Vec::new() };
+        let rewrites = !splits.is_empty() || !target.fills.is_empty();
+        let live = if has_deletes || rewrites { table.live_files(timestamp_id).await? } else { LiveFiles::default() };
         // The deletes name rows by file and position, so each attempt computes them for the version that it has loaded.
         let (mut change, findings) = match has_deletes {
             true => target.with_deletes(&live, &mut index, log, self.progress.read.as_ref()).await?,
             false => (Change { added: target.pending.clone(), ..Change::default() }, Findings::default()),
         };
-        if table.metadata.schema()? != target.rows.schema {
-            change.schema = Some((&target.rows.schema, target.rows.last_id));
+        if rewrites && self.progress.predates_reset() {
+            rewrite.give_up(target, &splits, &self.topic.name);
+        } else if rewrites {
+            rewrite.begun_ms.get_or_insert(self.lake.clock.now_ms());
+            rewrite.apply(target, &splits, &live, &mut change, &self.topic.name).await?;
+            self.check_fresh(target.pending_since_ms.or(rewrite.begun_ms))?;
         }
 
         let mut progress = self.progress.clone();
+        progress.difference = progress.difference.take().or_else(|| rewrite.difference.clone());
+        progress.has_moved_keys |= findings.has_moved_keys;
+        let old_schema = table.metadata.schema()?;
+        let schema = rewrite.schema.as_ref().unwrap_or(&target.rows.schema);
+        if old_schema != *schema {
+            // A column that was joined before its first commit gives its id back.
+            let joined_last_id = target.last_column_id.max(schema.root().last_id());
+            change.schema = Some((schema, if rewrite.schema.is_some() { joined_last_id } else { target.rows.last_id }));
+        }
+        if old_schema
+            .root()
+            .leaves()
+            .iter()
+            .any(|leaf| rewrite.schema.is_some() && schema.root().find(leaf.id).is_none())
+        {
+            progress.columns_commit = Some(progress.commit.clone());
+        }
+
         progress.foreign_rows = stored.as_ref().and_then(|stored| stored.foreign_rows);
         // `is_edited` says that another engine has changed rows since the table was created or reset.
         progress.is_edited = stored.map_or(Some(false), |stored| stored.is_edited);

@@ -9,7 +9,7 @@ use iceberg::{Field, Partitioner, Schema, Table};
 use super::{Target, Writer, order};
 use crate::error::{Error, Result};
 use crate::options::{ADOPTED_PROPERTY, ADOPTED_ROWS_PROPERTY, Mode, TOPIC_PROPERTY, has_rows};
-use crate::progress;
+use crate::progress::{self, Progress};
 use crate::rows::{KAFKA, KafkaColumn, Rows, all_optional, check_schema, initial_schema, kafka_field};
 use crate::values::{Value, debezium};
 
@@ -47,6 +47,10 @@ impl Writer {
         };
         let location = table.files.location();
         tracing::info!(topic = self.topic.name, mode = mode.name(), location, "started a table");
+        let start = Progress::before_first_commit(&self.topic, Some(mode), self.lake.clock.now_ms());
+        if let Some(obstacle) = start.obstacle(&self.topic) {
+            return Err(Error::Stopped(obstacle));
+        }
 
         // The target hashes record keys as the index of the table's keys does.
         let hasher = self.state.index.lock().await.hasher();

@@ -26,12 +26,14 @@ mod new_files;
 mod order;
 mod reads;
 mod reconcile;
+mod rewrite;
 mod tally;
 mod unchanged;
 mod unproven;
 mod upserts;
+mod versions;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -53,16 +55,18 @@ pub(crate) use self::reconcile::{LogKeys, LogScan};
 use self::unproven::Doubt;
 pub(crate) use self::unproven::{UNPROVEN, Unproven};
 use self::upserts::Upserts;
+pub(crate) use self::versions::Versions;
 use crate::error::{Error, Result};
 use crate::lake::{Lake, TableState};
 use crate::options::Mode;
 use crate::progress::{Doubts, Position, Progress};
 use crate::repair::KEYLESS_REMEDY;
-use crate::rows::{Errors, Full, Rows};
+use crate::rows::{Errors, Fill, Full, Rows};
 use crate::service_topics;
 use crate::topics::Topic;
 use crate::values::debezium::{self, Event};
-use crate::values::{Decoder, Value, bits};
+use crate::values::defaults::Additions;
+use crate::values::{Decoder, Shape, Value, bits};
 
 /// The buffered rows become a file at this size.
 const MAX_BUFFER_BYTES: usize = 16 << 20;
@@ -148,6 +152,12 @@ struct Target {
     /// See [`Progress::reorders_bits`].
     reorders_bits: bool,
     has_warned_of_bits: bool,
+    /// What the values of the recent schemas lack of the newest schema of their type.
+    additions: VecDeque<(Arc<Shape>, Option<Arc<Additions>>)>,
+    /// The defaults that the next commit gives the earlier rows.
+    fills: Vec<Fill>,
+    /// The ids of the number columns of each field that could not be joined. Each writer tries that once.
+    kept_splits: Vec<Vec<i32>>,
 }
 
 impl Writer {
@@ -165,7 +175,8 @@ impl Writer {
         }
 
         let stored = table.as_ref().map(Progress::of).transpose()?.flatten();
-        let committed = stored.unwrap_or_else(|| Progress::initial(&topic, lake.clock.now_ms()));
+        let mode = table.as_ref().and_then(Mode::of);
+        let committed = stored.unwrap_or_else(|| Progress::before_first_commit(&topic, mode, lake.clock.now_ms()));
         let snapshot = table.as_ref().and_then(|table| table.metadata.snapshot());
         state.set_committed(&committed, snapshot.map_or(0, |snapshot| snapshot.timestamp_ms));
         if let Some(obstacle) = committed.obstacle(&topic) {
@@ -265,6 +276,8 @@ impl Writer {
             || now.read != before.read
             || now.topic_id != before.topic_id
             || target.has_rows()
+            || now.versions != before.versions
+            || (now.read.is_none() && !target.splits().is_empty())
             || target.rows.has_removed_columns
             || target.rows.last_id != target.last_column_id
             || self.due_log_keys().is_some()
@@ -320,14 +333,18 @@ impl Writer {
         self.follow_key_types(record)?;
 
         // The decoder does no I/O. It fails with the id of a schema that must be fetched first.
-        let value = self.decoder.decode(record, self.topic.options.format).map_err(Need::Schema)?;
+        let mut value = self.decoder.decode(record, self.topic.options.format).map_err(Need::Schema)?;
+        if let Some(target) = &mut self.target {
+            // A record from before the running rebuild is replayed: its values are converted to the table's types.
+            let rebuilt_below = self.progress.rebuilt_below.get(&record.partition.partition);
+            target.rows.is_replayed = rebuilt_below.is_some_and(|below| record.offset < *below);
+        }
+        self.add_defaults(&mut value)?;
+
         let mut has_placeholder = false;
         let mut is_row = false;
         match &mut self.target {
             Some(target) => {
-                // A record from before the running rebuild is replayed: its values are converted to the table's types.
-                let rebuilt_below = self.progress.rebuilt_below.get(&record.partition.partition);
-                target.rows.is_replayed = rebuilt_below.is_some_and(|below| record.offset < *below);
                 // From the start of a read on, each top-level field needs a column of its exact type.
                 target.rows.is_in_read =
                     self.progress.read.as_ref().is_some_and(|read| read.includes_or_precedes(record, part));
@@ -530,6 +547,9 @@ impl Target {
             // Another sink has written Debezium's bytes as they are.
             reorders_bits: committed.reorders_bits && !committed.has_adopted_rows(table),
             has_warned_of_bits: false,
+            additions: VecDeque::new(),
+            fills: Vec::new(),
+            kept_splits: Vec::new(),
         })
     }
 

@@ -411,7 +411,10 @@ impl LogKeys {
         for (index, row) in rows.drain(..).enumerate() {
             let is_stale = match has_value[index] {
                 // The key has moved to another partition, and was deleted there after this row was written.
-                _ if newer_deletes.range((index, 0)..(index + 1, 0)).next().is_some() => true,
+                _ if newer_deletes.range((index, 0)..(index + 1, 0)).next().is_some() => {
+                    findings.has_moved_keys = true;
+                    true
+                }
                 // Only a partition with a gap was scanned as a whole, so only there does a missing key prove anything.
                 _ if !self.doubts.gaps.contains(&row.partition) => false,
                 Some(true) => false,

@@ -62,6 +62,8 @@ pub(super) struct Findings {
     pub(super) is_undecided: bool,
     /// Whether tombstones have expired unread, or the topic's keys allow it. Otherwise those rows are no sign of a fault.
     pub(super) is_loss_likely: bool,
+    /// Whether a key has had records in several partitions.
+    pub(super) has_moved_keys: bool,
     pub(super) read: Counts,
 }
 
@@ -310,6 +312,10 @@ impl Target {
         let mut change = Change::default();
         let flushed = &self.upserts.flushed;
         let mut findings = Findings { late_ms: self.upserts.late_ms, ..Findings::default() };
+        let is_elsewhere =
+            |entry: Entry| events_of(flushed, entry).iter().any(|it| it.partition() != partition_of(entry));
+        findings.has_moved_keys =
+            by_key(flushed).any(|events| events.iter().any(|event| event.partition() != events[0].partition()));
         // The keys whose committed row is newer than all their pending events.
         let mut outdated = BTreeSet::new();
         let mut tally = read.map(|read| Tally::new(read, self));
@@ -318,6 +324,7 @@ impl Target {
         // number (`number_of`). `positions` collects all rows to delete.
         for data in &live.data {
             let mut found = index.find(&data.file, flushed)?;
+            findings.has_moved_keys |= found.iter().any(|row| is_elsewhere(*row));
             let mut positions = self.truncated_rows(&data.file, None).await?;
             // The scan matters only for a file that may have rows whose deletes were missed.
             let log = log.filter(|log| log.concerns(data));
