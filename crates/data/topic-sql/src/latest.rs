@@ -5,6 +5,8 @@
 //!
 //! For a captured table, it has the table's current rows: a delete event, a truncate event and the end of a new read
 //! remove rows too.
+//!
+//! A key's last record can be of any age, so a log that has lost its oldest records fails the query.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -18,8 +20,9 @@ use types::Offset;
 use vltava_client::ConsumerRecord;
 
 use crate::decode::{Decoding, Part};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::fields::Opened;
+use crate::reads::WholeReads;
 use crate::session::Session;
 use crate::steps::{MAX_CLOCK_SKEW_MS, lookahead_ms};
 use crate::topic::{Ranges, Records, Topic};
@@ -47,6 +50,9 @@ pub(crate) struct Latest {
     decoder: Option<Decoder>,
     /// The offset of each partition's last truncate event.
     truncated: BTreeMap<i32, Offset>,
+    whole_reads: WholeReads,
+    /// Whether the topic is known to be a table whose keys are meant to expire.
+    expires_keys: bool,
     /// Tombstones stay, because another partition may have an older record of their key.
     records: BTreeMap<Key, ConsumerRecord>,
     hasher: RandomState,
@@ -85,6 +91,7 @@ impl Latest {
         }
         let topic = topic.refreshed(session)?;
         self.read(session, &topic, step_end_ms)?;
+        self.check_whole(session, &topic)?;
 
         // Debezium itself writes a truncate event to only one partition.
         let is_missed = |record: &ConsumerRecord| !self.truncated.contains_key(&record.partition.partition);
@@ -95,6 +102,34 @@ impl Latest {
             ))?;
         }
         Ok(topic)
+    }
+
+    /// Fails if retention or DeleteRecords may have removed the last record of a key. Compaction does not move the log
+    /// start offset.
+    fn check_whole(&mut self, session: &Session, topic: &Topic) -> Result<()> {
+        let read_again = self.whole_reads.partitions();
+        let is_cut = |(partition, start): (&i32, &Offset)| {
+            *start > 0 && !read_again.contains(partition) && !self.truncated.contains_key(partition)
+        };
+        if self.expires_keys || !self.starts.iter().any(is_cut) {
+            return Ok(());
+        }
+
+        // `compact,delete` asks for keys that expire, but the rows of a database do not.
+        let policy = topic.cleanup_policy(session)?;
+        self.expires_keys = !self.is_captured && policy.contains("compact") && policy.contains("delete");
+        if self.expires_keys {
+            return Ok(());
+        }
+        let name = &topic.name;
+        let for_others = "; for another topic, query it without @latest, or set cleanup.policy=compact,delete to let its \
+                          keys expire";
+        Err(Error::invalid(format!(
+            "the oldest records of {name} have been deleted, so {name}@latest would lack the keys that have not changed \
+             since; for a captured table, give the topic cleanup.policy=compact, and read the table again with \
+             `vltava connect snapshot CONNECTOR TABLE --replace --wait`{}",
+            if self.is_captured { "" } else { for_others }
+        )))
     }
 
     /// Updates the table for the step that ends at `end_ms`, and is due at `due_ms`.
@@ -217,7 +252,11 @@ impl Latest {
                 let is_later = later_ms.contains(&record.timestamp_ms);
                 let pending_ms = if is_later { self.pending_until(session, &record, step_end_ms)? } else { None };
                 let position = if pending_ms.is_some() { record.offset } else { record.offset + 1 };
-                self.has_gaps |= self.positions.insert(partition, position) != Some(record.offset);
+                let expected = self.positions.insert(partition, position);
+                self.has_gaps |= expected != Some(record.offset);
+                if pending_ms.is_none() && record.timestamp_ms < end_ms {
+                    self.whole_reads.note(&record, expected.map_or(0, |expected| record.offset.abs_diff(expected)));
+                }
                 if let Some(time_ms) = pending_ms {
                     self.pending_ms.insert(partition, time_ms);
                 } else if is_later {

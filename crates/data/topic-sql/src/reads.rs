@@ -1,5 +1,7 @@
 //! The records with which change capture marks a new read of a table. Its end removes the rows that the read lacks.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use formats::data::read::{END_HEADER, End, PART_HEADER, Part};
 use vltava_client::ConsumerRecord;
 
@@ -33,4 +35,37 @@ pub(crate) fn is_of_other_table(event: &str, end: &End) -> bool {
         ["db", "schema", "table"].contains(&name.as_str()) && source[name].as_str().is_some_and(|own| own != value)
     };
     end.source.iter().any(differs)
+}
+
+/// Finds out whether a log has all of a read. Such a log has every row of the table, whatever was deleted before.
+#[derive(Default)]
+pub(crate) struct WholeReads {
+    /// By the id of a read, the number of its rows so far.
+    rows: BTreeMap<i64, u64>,
+    /// By partition, the offsets without a record so far. Compaction may have removed a row of a read from each.
+    gaps: BTreeMap<i32, u64>,
+    /// By the id of a read, its number of rows, and the gaps before its end in each partition.
+    ends: BTreeMap<i64, (u64, BTreeMap<i32, u64>)>,
+}
+
+impl WholeReads {
+    /// Takes the records of each partition in their order. `gap` is the number of offsets without a record before it.
+    pub(crate) fn note(&mut self, record: &ConsumerRecord, gap: u64) {
+        let partition = record.partition.partition;
+        let gaps = self.gaps.entry(partition).or_default();
+        *gaps += gap;
+        if let Some(end) = end_of(record) {
+            self.ends.entry(end.id).or_insert((end.rows, BTreeMap::new())).1.entry(partition).or_insert(*gaps);
+        } else if let Some(Part::Row(id)) = header(record, PART_HEADER).and_then(Part::parse) {
+            *self.rows.entry(id).or_default() += 1;
+        }
+    }
+
+    /// The partitions in which such a read has ended.
+    pub(crate) fn partitions(&self) -> BTreeSet<i32> {
+        let is_whole = |(id, (rows, gaps)): &(&i64, &(u64, BTreeMap<i32, u64>))| {
+            self.rows.get(*id).copied().unwrap_or(0) + gaps.values().sum::<u64>() >= *rows
+        };
+        self.ends.iter().filter(is_whole).flat_map(|(_, (_, gaps))| gaps.keys().copied()).collect()
+    }
 }

@@ -84,11 +84,14 @@ impl Topic {
 
     /// Whether `cleanup.policy` includes `compact`. It is false also if the caller may not read the configuration.
     pub(crate) fn is_compacted(&self, session: &Session) -> Result<bool> {
+        Ok(self.cleanup_policy(session)?.contains("compact"))
+    }
+
+    /// It is empty if the caller may not read the configuration.
+    pub(crate) fn cleanup_policy(&self, session: &Session) -> Result<String> {
         let request = session.cluster.admin.describe_configs([ConfigResource::topic(&*self.name)], Default::default());
         let mut entries = session.wait(async { Ok(request.await) })?.into_values().flatten().flatten();
-        Ok(entries.any(|entry| {
-            entry.name == "cleanup.policy" && entry.value.is_some_and(|policy| policy.contains("compact"))
-        }))
+        Ok(entries.find(|entry| entry.name == "cleanup.policy").and_then(|entry| entry.value).unwrap_or_default())
     }
 
     /// The earliest timestamp among the first records of the partitions.
