@@ -116,7 +116,7 @@ impl Decoder {
         fetched.map(|resolved| resolved.schema().clone())
     }
 
-    /// Whether a subject that is named after the topic has this schema for its keys or its values. It is false if the
+    /// Whether a subject that the topic may use has this schema for its keys or its values. It is false if the
     /// registry does not provide that information. The result is not cached.
     /// Callers use it to confirm that bytes which look like the wire format are not other data, such as a `long`.
     pub async fn is_of_topic(&self, id: SchemaId, topic: &str, is_key: bool) -> bool {
@@ -127,6 +127,14 @@ impl Decoder {
         let name = format!("{}{topic}", context.unwrap_or_default());
         // This is the subject of the default strategy, TopicNameStrategy.
         if has_schema(&format!("{name}-{}", if is_key { "key" } else { "value" })).await {
+            return true;
+        }
+
+        // A subject of RecordNameStrategy may belong to any topic. So it does not count for keys, which often are longs.
+        let record_name = if is_key { None } else { self.fetch(id).await.ok().and_then(|schema| schema.record_name()) };
+        if let Some(record_name) = record_name
+            && has_schema(&format!("{}{record_name}", context.unwrap_or_default())).await
+        {
             return true;
         }
 
