@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use config::{StoreConfig, StoreProvider};
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, StreamExt, TryStreamExt};
+use futures_util::{FutureExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{GetOptions, MultipartUpload, ObjectStore, ObjectStoreExt, PutOptions};
 use parking_lot::RwLock;
@@ -17,6 +17,7 @@ use tracing::instrument::WithSubscriber;
 
 use crate::directory::{create_private, fsync_parent};
 use crate::error::{CHECK_NETWORK, check_size, explain};
+use crate::listing::{self, Depth, Page};
 use crate::monitor::Operation;
 use crate::providers::Provider;
 use crate::soft_delete::Kept;
@@ -27,8 +28,6 @@ use crate::{ErrorKind, Object, Result, StoreError, is_valid_name, providers};
 const BASE_THREADS: usize = 4;
 /// For files and host name lookups.
 const MAX_BLOCKING_THREADS: usize = 32;
-/// The timeout applies to this many entries of a listing.
-const PAGE_OBJECTS: usize = 1000;
 const MAX_LISTED_OBJECTS: usize = 20_000_000;
 
 /// The threads of all stores in this process. They start with the first store.
@@ -170,13 +169,16 @@ impl Client {
         path.as_ref().strip_prefix(&self.prefix).filter(|name| is_valid_name(name)).map(str::to_owned)
     }
 
-    /// If the store is a directory and `name` is below `vltava/`, creates that directory so that only this user can
-    /// enter it. The backups in it contain secrets.
-    async fn protect(&self, name: &str) -> Result<()> {
-        if self.config.provider != StoreProvider::File || !name.starts_with("vltava/") {
+    pub(crate) async fn make_private(&self, name: &str) -> Result<()> {
+        let Some((top, _)) = name.split_once('/').filter(|_| self.config.provider == StoreProvider::File) else {
             return Ok(());
-        }
-        self.start(Operation::Put, name, create_private(format!("/{}vltava", self.prefix).into()).boxed()).await
+        };
+        self.start(Operation::Put, name, create_private(format!("/{}{top}", self.prefix).into()).boxed()).await
+    }
+
+    /// The backups below `vltava/` contain secrets, whoever writes them.
+    async fn protect(&self, name: &str) -> Result<()> {
+        if name.starts_with("vltava/") { self.make_private(name).await } else { Ok(()) }
     }
 
     pub(crate) async fn put(&self, name: &str, content: Vec<Bytes>, options: PutOptions) -> Result<()> {
@@ -240,47 +242,51 @@ impl Client {
     }
 
     /// Lists the objects at any depth below the directory `prefix`, sorted by name. `prefix` is empty or ends with a
-    /// slash. Objects with invalid names are left out. Fails once it has found `MAX_LISTED_OBJECTS` and more may
-    /// follow.
+    /// slash.
     pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<Object>> {
+        let mut found = Vec::new();
+        let add = |page: Page| {
+            let named = page.objects.iter().filter_map(|object| Some((self.name_of(&object.location)?, object.size)));
+            found.extend(named.map(|(name, size)| Object { name, size }));
+        };
+        self.for_each_page(prefix, Depth::All, add).await?;
+        found.sort_unstable();
+        Ok(found)
+    }
+
+    pub(crate) async fn list_directories(&self, prefix: &str) -> Result<Vec<String>> {
+        let mut names = Vec::new();
+        let add = |page: Page| names.extend(page.directories.iter().filter_map(|path| self.name_of(path)));
+        self.for_each_page(prefix, Depth::Children, add).await?;
+        names.sort_unstable();
+        names.dedup();
+        Ok(names)
+    }
+
+    /// Requests the pages of a listing, each with its own timeout. Fails beyond `MAX_LISTED_OBJECTS` entries.
+    async fn for_each_page(&self, prefix: &str, depth: Depth, mut visit: impl FnMut(Page)) -> Result<()> {
         let directory = self.directory(prefix)?;
-        let mut entries = {
-            // The library's file store lists on blocking threads only if the stream is created inside a runtime.
-            let _runtime = self.threads.enter();
-            self.provider().objects.list(Some(&directory))
+        let provider = self.provider();
+        let mut pages = match provider.bucket.clone() {
+            Some(bucket) => listing::of_bucket(bucket, &directory, depth),
+            None => {
+                let _runtime = self.threads.enter();
+                listing::of_files(provider.objects.clone(), directory, depth)
+            }
         };
 
-        let mut found = Vec::new();
-        while found.len() < MAX_LISTED_OBJECTS {
-            // Each page is a task with its own timeout. The task takes the stream, and returns it for the next page.
-            let request = async move {
-                let page: Vec<_> = entries.by_ref().take(PAGE_OBJECTS).try_collect().await?;
-                Ok((page, entries))
-            };
-            let (page, rest) = self.start(Operation::List, prefix, request.boxed()).await?;
-            found.extend(
-                page.iter()
-                    .filter_map(|object| Some(Object { name: self.name_of(&object.location)?, size: object.size })),
-            );
-            if page.len() < PAGE_OBJECTS {
-                found.sort_unstable();
-                return Ok(found);
-            }
-            entries = rest;
+        let mut count = 0;
+        while count <= MAX_LISTED_OBJECTS {
+            // The task takes the stream, and returns it for the next page.
+            let request = async move { Ok(pages.try_next().await?.map(|page| (page, pages))) };
+            let Some((page, rest)) = self.start(Operation::List, prefix, request.boxed()).await? else { return Ok(()) };
+            count += page.objects.len() + page.directories.len();
+            visit(page);
+            pages = rest;
         }
 
         let problem = format!("{}/{prefix} has more than {MAX_LISTED_OBJECTS} objects", self.url());
         Err(StoreError::new(ErrorKind::Misconfigured, problem).with_remedy("give the cluster a prefix of its own"))
-    }
-
-    pub(crate) async fn list_directories(&self, prefix: &str) -> Result<Vec<String>> {
-        let objects = self.provider().objects.clone();
-        let directory = self.directory(prefix)?;
-        let request = async move { objects.list_with_delimiter(Some(&directory)).await };
-        let listing = self.start(Operation::List, prefix, request.boxed()).await?;
-        let mut names: Vec<String> = listing.common_prefixes.iter().filter_map(|path| self.name_of(path)).collect();
-        names.sort_unstable();
-        Ok(names)
     }
 
     pub(crate) async fn delete(&self, name: &str) -> Result<()> {

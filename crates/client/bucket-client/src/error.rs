@@ -154,6 +154,8 @@ pub(crate) fn explain(
         {
             (ErrorKind::NotFound, "")
         }
+        // Only a directory's listing fails at such a name. That of a bucket leaves it out.
+        (_, object_store::Error::InvalidPath { .. }) => (ErrorKind::Misconfigured, "rename or delete that file"),
         _ if config.provider == StoreProvider::File => by_io_error(root_cause.downcast_ref().map(io::Error::kind)),
         _ => by_status(status, &cause),
     };

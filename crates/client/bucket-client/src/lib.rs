@@ -9,6 +9,7 @@ mod directory;
 mod error;
 mod federation;
 mod http;
+mod listing;
 mod monitor;
 mod providers;
 mod renewal;
@@ -123,6 +124,16 @@ impl Store {
             return Err(StoreError::new(ErrorKind::Denied, format!("cannot change {name}: the cluster is read-only")));
         }
         Ok(())
+    }
+
+    /// In a `file://` store, creates the topmost directory of this name so that only this user can enter it. One that
+    /// exists keeps its mode. The readers of Iceberg tables in the same store then cannot read the object.
+    pub async fn make_private(&self, name: &str) -> Result<()> {
+        self.check_writable(name)?;
+        match &self.backend {
+            Backend::Real(client) => client.make_private(name).await,
+            Backend::Simulated(_) => Ok(()),
+        }
     }
 
     /// Writes or replaces an object, atomically and durably.

@@ -8,11 +8,13 @@ use config::{StoreConfig, StoreProvider};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GcpCredentialProvider, GoogleCloudStorageBuilder, GoogleConfigKey};
+use object_store::list::PaginatedListStore;
 use object_store::local::LocalFileSystem;
 use object_store::{ClientOptions, HeaderMap, HeaderValue, ObjectStore, RetryConfig};
 
 use crate::error::{SET_CREDENTIALS, without_secrets};
 use crate::federation::{self, Federation};
+use crate::listing::Connector;
 use crate::renewal::tolerant;
 use crate::soft_delete::Settings;
 use crate::{ErrorKind, Result, StoreError, http};
@@ -25,13 +27,20 @@ const ACL: &str = "acl";
 pub(crate) struct Provider {
     pub(crate) config: StoreConfig,
     pub(crate) objects: Arc<dyn ObjectStore>,
+    /// The same client, for listings by page. `None` for a directory.
+    pub(crate) bucket: Option<Arc<dyn PaginatedListStore>>,
     pub(crate) options: ClientOptions,
     /// Where to read whether the bucket keeps deleted objects. `None` if the provider has no such settings.
     pub(crate) settings: Option<Settings>,
 }
 
-/// The library's client, and the value for `Provider::settings`.
-type Built = (Arc<dyn ObjectStore>, Option<Settings>);
+/// The values for `Provider::objects`, `Provider::bucket` and `Provider::settings`.
+type Built = (Arc<dyn ObjectStore>, Option<Arc<dyn PaginatedListStore>>, Option<Settings>);
+
+fn built(client: impl ObjectStore + PaginatedListStore, settings: Option<Settings>) -> Built {
+    let client = Arc::new(client);
+    (client.clone(), Some(client), settings)
+}
 
 /// Builds the client for the configured provider, without sending a request.
 pub(crate) fn build(config: &StoreConfig) -> Result<Provider> {
@@ -47,17 +56,17 @@ pub(crate) fn build(config: &StoreConfig) -> Result<Provider> {
         client_options = client_options.with_allow_http(true).with_no_system_certificates(true);
     }
 
-    let (objects, settings): Built = match config.provider {
-        StoreProvider::S3 => (s3(config, client_options.clone(), retry)?, None),
+    let (objects, bucket, settings): Built = match config.provider {
+        StoreProvider::S3 => s3(config, client_options.clone(), retry)?,
         StoreProvider::Azure => azure(config, client_options.clone(), retry)?,
         StoreProvider::Google => google(config, &client_options, retry)?,
-        StoreProvider::File => (Arc::new(LocalFileSystem::new().with_fsync(true)), None),
+        StoreProvider::File => (Arc::new(LocalFileSystem::new().with_fsync(true)), None, None),
         _ => return Err(invalid(config, "the provider is not supported")),
     };
-    Ok(Provider { config: config.clone(), objects, options: client_options, settings })
+    Ok(Provider { config: config.clone(), objects, bucket, options: client_options, settings })
 }
 
-fn s3(config: &StoreConfig, client: ClientOptions, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>> {
+fn s3(config: &StoreConfig, client: ClientOptions, retry: RetryConfig) -> Result<Built> {
     let failed = |error: object_store::Error| invalid(config, error);
     // The library's name of each option, with its configured value.
     let keys = [
@@ -82,7 +91,7 @@ fn s3(config: &StoreConfig, client: ClientOptions, retry: RetryConfig) -> Result
     // A first client is built only to get the source of credentials that the library chooses. `tolerant` wraps it, so
     // that a failed renewal falls back on the token that is still valid.
     let credentials = tolerant(builder.clone().build().map_err(failed)?.credentials());
-    Ok(Arc::new(builder.with_credentials(credentials).build().map_err(failed)?))
+    Ok(built(builder.with_credentials(credentials).with_http_connector(Connector).build().map_err(failed)?, None))
 }
 
 /// Builds the client for Azure, and says where the account's settings for deleted objects can be read.
@@ -109,7 +118,7 @@ fn azure(config: &StoreConfig, client: ClientOptions, retry: RetryConfig) -> Res
         let url = value(AzureConfigKey::Endpoint).unwrap_or_else(|| format!("https://{account}.blob.core.windows.net"));
         Settings::Azure { url, account, credentials: credentials.clone() }
     });
-    Ok((Arc::new(builder.with_credentials(credentials).build().map_err(failed)?), settings))
+    Ok(built(builder.with_credentials(credentials).with_http_connector(Connector).build().map_err(failed)?, settings))
 }
 
 /// Builds the client for Google Cloud Storage. The returned `Settings` have the URL and the credentials with which to
@@ -153,7 +162,10 @@ fn google(config: &StoreConfig, client: &ClientOptions, retry: RetryConfig) -> R
     let credentials = tolerant(&credentials);
     let url = builder.get_config_value(&GoogleConfigKey::BaseUrl).unwrap_or_else(|| GOOGLE_URL.to_owned());
     let settings = Settings::Google { url, credentials: credentials.clone() };
-    Ok((Arc::new(builder.with_credentials(credentials).build().map_err(failed)?), Some(settings)))
+    Ok(built(
+        builder.with_credentials(credentials).with_http_connector(Connector).build().map_err(failed)?,
+        Some(settings),
+    ))
 }
 
 /// Applies the environment variables that begin with `prefix`, then `keys`, then the options.

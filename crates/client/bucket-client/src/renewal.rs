@@ -1,4 +1,4 @@
-//! The library `object_store` renews a token five minutes before it expires, and fails the request if the renewal
+//! The library `object_store` renews a token some minutes before it expires, and fails the request if the renewal
 //! fails. This module uses the old token meanwhile.
 
 use std::fmt::Debug;
@@ -10,9 +10,9 @@ use object_store::CredentialProvider;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// How long a token may be used after the library has last returned it. The library would have renewed a token with
-/// less than five minutes left, so the token is valid for longer than this.
-const GRACE: Duration = Duration::from_secs(240);
+/// How long a token may be used after the library has last returned it. The library renews Google's tokens with four
+/// minutes left, and the others with five. The remaining minute is for the request itself and for clock skew.
+const GRACE: Duration = Duration::from_secs(180);
 /// How long a request waits for a renewal while the old token is valid.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -96,6 +96,14 @@ mod tests {
             assert_eq!(*provider.get_credential().await.unwrap(), 7);
             tokio::time::sleep(GRACE / 2).await;
         }
+        assert!(provider.get_credential().await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn token_with_four_minutes_left_is_not_used_in_its_last_minute() {
+        let provider = tolerant(&(Arc::new(IssuesOnce(false.into())) as Provider<u8>));
+        provider.get_credential().await.unwrap();
+        tokio::time::sleep(Duration::from_secs(3 * 60)).await;
         assert!(provider.get_credential().await.is_err());
     }
 }

@@ -65,6 +65,18 @@ async fn other_users_cannot_read_the_backup_in_a_directory() {
     let (root, store) = directory("p-");
     store.put("vltava/0/metadata/1", Bytes::new()).await.unwrap();
     assert_eq!(root.path().join("a bucket%20/p-vltava").metadata().unwrap().mode() & 0o077, 0);
+    store.make_private("orders-id/0/segment").await.unwrap();
+    assert_eq!(root.path().join("a bucket%20/p-orders-id").metadata().unwrap().mode() & 0o077, 0);
+}
+
+#[tokio::test]
+async fn a_file_with_an_invalid_name_is_named_with_its_remedy() {
+    let (root, store) = directory("");
+    store.put("x", Bytes::new()).await.unwrap();
+    let path = |name: &str| root.path().join("a bucket%20").join(name);
+    std::fs::hard_link(path("x"), path("odd\tname")).unwrap();
+    let error = store.list("").await.unwrap_err().to_string();
+    assert!(error.contains("odd") && error.ends_with("rename or delete that file"), "{error}");
 }
 
 #[tokio::test]
@@ -171,6 +183,75 @@ async fn errors_have_a_kind_and_a_remedy_but_no_secret() {
             assert!(!format!("{error:?}").contains(SECRET));
         }
     }
+}
+
+#[tokio::test]
+async fn a_listing_leaves_out_folder_markers_and_invalid_names() {
+    let keys = ["a/", "a/b/", "a//x", "a/../x", "a/&#x1;", "a/x&amp;&#34;", "a/y"];
+    let prefixes = ["a//", "a/b/", "a/./"];
+    let s3 = [
+        keys.map(|key| {
+            format!(
+                "<Contents><Key>{key}</Key><Size>0</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+            )
+        })
+        .concat(),
+        prefixes.map(|prefix| format!("<CommonPrefixes><Prefix>{prefix}</Prefix></CommonPrefixes>")).concat(),
+    ];
+    let s3 = format!("<ListBucketResult><Prefix>a/</Prefix>{}</ListBucketResult>", s3.concat());
+    let properties = "<Properties><Last-Modified>Thu, 01 Jan 2026 00:00:00 GMT</Last-Modified>\
+        <Content-Length>0</Content-Length><Content-Type>text/plain</Content-Type></Properties>";
+    let azure = [
+        keys.map(|key| format!("<Blob><Name>{key}</Name>{properties}</Blob>")).concat(),
+        prefixes.map(|prefix| format!("<BlobPrefix><Name>{prefix}</Name></BlobPrefix>")).concat(),
+    ];
+    let azure = format!("<EnumerationResults><Blobs>{}</Blobs></EnumerationResults>", azure.concat());
+
+    for (provider, listing) in [(StoreProvider::S3, &s3), (StoreProvider::Google, &s3), (StoreProvider::Azure, &azure)]
+    {
+        let store = scripted(provider, response(200, listing, 0)).await;
+        let names = Vec::from_iter(store.list("a").await.unwrap().into_iter().map(|object| object.name));
+        assert_eq!(names, ["a/x&\"", "a/y"], "{provider:?}");
+        assert_eq!(store.list_directories("a").await.unwrap(), ["a/b"], "{provider:?}");
+    }
+}
+
+#[tokio::test]
+async fn each_page_of_a_listing_has_its_own_timeout() {
+    const PAGES: usize = 5;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut config = StoreConfig::new(StoreProvider::S3, "bucket", "");
+    config.endpoint = Some(format!("http://{}", listener.local_addr().unwrap()));
+    (config.access_key_id, config.secret_access_key) = (Some("id".to_owned()), Some(SECRET.to_owned()));
+    (config.uses_environment, config.retries, config.timeout) = (false, 0, Duration::from_secs(3600));
+    let delay = config.timeout / 2;
+    tokio::spawn(async move {
+        for page in (1..=PAGES).cycle() {
+            let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+            while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
+            // The clock is paused only for the jump, because a paused one would also skip the waits for the socket.
+            tokio::time::pause();
+            tokio::time::advance(delay).await;
+            tokio::time::resume();
+            let content = match page {
+                PAGES => "<CommonPrefixes><Prefix>a/</Prefix></CommonPrefixes>".to_owned(),
+                _ => format!("<NextContinuationToken>{page}</NextContinuationToken>"),
+            };
+            let listing = response(200, &format!("<ListBucketResult>{content}</ListBucketResult>"), 0).unwrap();
+            lines.get_mut().write_all(listing.as_bytes()).await.unwrap();
+        }
+    });
+
+    let store = Store::open_on(&config, Handle::current()).unwrap();
+    assert_eq!(store.list("").await.unwrap(), []);
+    assert_eq!(store.list_directories("").await.unwrap(), ["a"]);
+}
+
+#[tokio::test]
+async fn a_listing_fails_if_the_server_repeats_a_page() {
+    let listing = "<ListBucketResult><NextContinuationToken>1</NextContinuationToken></ListBucketResult>";
+    let error = scripted(StoreProvider::S3, response(200, listing, 0)).await.list("").await.unwrap_err();
+    assert!(error.problem().contains("the same page"), "{error}");
 }
 
 #[tokio::test]
