@@ -73,7 +73,7 @@ pub fn without_implied(mut set: Overrides) -> Overrides {
 pub enum AtStake {
     /// The keys of a compacted topic.
     Keys,
-    /// The records that a full disk has evicted. The topic has no local retention of its own that would explain a loss.
+    /// The records that a full disk or an earlier local retention has removed from the disks.
     Records,
 }
 
@@ -97,11 +97,10 @@ pub fn ends_tiering(
     let live = LiveConfig::of(image, node);
     let options = TopicOptions::resolve(&before, |key| live.layers(settings).value(key));
     let rules = TierRules::of(&options, RemoteOptions::default());
-    // If the local retention equals the total one, the operator expects every record on the disks.
+    // If the local retention equals the total one, the operator expects every record on the disks. A topic that has
+    // stopped copying always has equal retentions.
     let keeps_all =
         (rules.local_retention_ms, rules.local_retention_bytes) == (options.retention_ms, options.retention_bytes);
-    // A topic that has stopped copying must have equal retentions, whatever it had before, so they prove nothing.
-    let keeps_all = keeps_all && !options.remote_log_copy_disable;
     if options.cleanup_policy.compact { Some(AtStake::Keys) } else { keeps_all.then_some(AtStake::Records) }
 }
 
@@ -154,10 +153,17 @@ impl Remote {
         let Some(topic) = image.topic(name) else { return Ok(()) };
         for (&number, partition) in topic.partitions.iter() {
             let Err(problem) = self.check_replicas(name, number, partition, "records").await else { continue };
+            let mut local_start = None;
+            for broker in electable(partition) {
+                local_start = local_start.max(self.offset_at(broker, name, number, EARLIEST_LOCAL).await.ok());
+            }
+            let discard = local_start.map(|offset| {
+                format!(". To lose them, run `vltava topics delete-records -- {name}:{number}={offset}` first")
+            });
             return Err(format!(
-                "partition {number} of {name} {problem}, as after a full disk; run `vltava configs alter --topic {name} --set \
-                 remote.log.copy.disable=true` and wait until they have expired. To lose them, repeat this change \
-                 right after that command"
+                "partition {number} of {name} {problem}; keep the remote segments with `vltava configs alter \
+                 --topic={name} --set remote.log.copy.disable=true` until retention has deleted those records{}",
+                discard.unwrap_or_default()
             ));
         }
         Ok(())

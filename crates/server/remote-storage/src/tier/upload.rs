@@ -140,6 +140,9 @@ impl<'w> SegmentWriter<'w> {
         throttle.record(batches.len(), is_in_sync, clock.monotonic());
         check()?;
 
+        if self.checksums.size() == 0 {
+            self.remote.store.make_private(&self.draft.segment.path(self.partition)).await?;
+        }
         self.index.add(&batches).map_err(StorageError::from)?;
         self.checksums.update(&batches);
         Ok(self.log.write(batches.into()).await?)

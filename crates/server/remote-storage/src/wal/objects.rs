@@ -59,9 +59,15 @@ pub(super) fn challenge(incarnation: u64) -> String {
     format!("vltava/{incarnation}/challenge")
 }
 
+/// The incarnation and the broker in the name of a marks object or a receipt. `None` for another program's object.
+pub(super) fn writer_in(name: &str) -> Option<(u64, NodeId)> {
+    let (incarnation, broker) = name.splitn(3, '/').nth(2)?.split_once('-')?;
+    incarnation.parse().ok().zip(broker.parse().ok())
+}
+
 /// The incarnation in the name of a marks object or a receipt.
 pub(super) fn incarnation_in(name: &str) -> Option<u64> {
-    name.rsplit('/').next()?.split_once('-')?.0.parse().ok()
+    writer_in(name).map(|(incarnation, _)| incarnation)
 }
 
 /// The id in `<topic>-<topic id>`. Both parts can contain a hyphen.
@@ -80,6 +86,12 @@ pub(super) async fn backup_directories(store: &Store, incarnation: u64) -> Resul
 /// Versions sort by their names, so a late PUT never replaces a newer backup.
 pub(super) fn version(directory: &str, number: i64) -> String {
     format!("{directory}/{number:020}")
+}
+
+/// The number of the version in `directory` that has this name. `None` for another program's object, such as a copy.
+pub(super) fn version_in(directory: &str, name: &str) -> Option<i64> {
+    let number = name.rsplit('/').next()?.parse().ok()?;
+    (version(directory, number) == name).then_some(number)
 }
 
 pub(super) fn keep((topic_id, partition): Key, epoch: LeaderEpoch) -> String {
@@ -137,15 +149,20 @@ pub(super) async fn read<T, E: Display>(
     retried(|| async { decode(&store.get(name, max_bytes).await?).map_err(|error| corrupt(name, error)) }).await
 }
 
+/// The numbers of the versions in a directory, oldest first.
+pub(super) async fn versions(store: &Store, directory: &str) -> Result<Vec<i64>, StoreError> {
+    Ok(store.list(directory).await?.iter().filter_map(|object| version_in(directory, &object.name)).collect())
+}
+
 /// The name of the newest version in a directory.
 pub(super) async fn newest(store: &Store, directory: &str) -> Result<Option<String>, StoreError> {
-    Ok(retried(|| store.list(directory)).await?.pop().map(|object| object.name))
+    Ok(retried(|| versions(store, directory)).await?.pop().map(|number| version(directory, number)))
 }
 
 /// Deletes all but the two newest versions.
 pub(super) async fn prune(store: &Store, directory: &str) -> Result<(), StoreError> {
-    for object in store.list(directory).await?.into_iter().rev().skip(2) {
-        store.delete(&object.name).await?;
+    for number in versions(store, directory).await?.into_iter().rev().skip(2) {
+        store.delete(&version(directory, number)).await?;
     }
     Ok(())
 }
@@ -204,7 +221,7 @@ pub(super) async fn read_all_marks(store: &Store, latest: u64) -> Result<(Marks,
     let mut all = Marks::new();
     let mut unreadable = Vec::new();
     for object in retried(|| store.list(MARKS)).await? {
-        if incarnation_in(&object.name) > Some(latest) {
+        if incarnation_in(&object.name).is_none_or(|incarnation| incarnation > latest) {
             continue;
         }
         let marks = read_marks(store, &object.name).await?;
@@ -265,5 +282,27 @@ pub(super) async fn read_offsets(
             read(store, &name, MAX_BACKUP_BYTES, |bytes| decode_offsets(bytes).map_err(|error| error.to_string())).await
         }
         None => Ok(Vec::new()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn objects_of_other_programs_are_neither_backups_nor_corrupt() {
+        let store = bucket_client::Simulated::instant().store();
+        let directory = metadata(0);
+        let own = [1, 2, 3].map(|number| version(&directory, number));
+        let strays = [format!("{}.bak", own[2]), format!("{directory}/notes"), format!("{MARKS}/0-1 (copy)")];
+        for name in own.iter().chain(&strays) {
+            store.put(name, Bytes::new()).await.unwrap();
+        }
+
+        prune(&store, &directory).await.unwrap();
+
+        assert_eq!(versions(&store, &directory).await.unwrap(), [2, 3]);
+        assert_eq!(newest(&store, &directory).await.unwrap().as_ref(), Some(&own[2]));
+        assert_eq!(read_all_marks(&store, 0).await.unwrap().1, [""; 0]);
     }
 }

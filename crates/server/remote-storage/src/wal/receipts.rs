@@ -42,16 +42,10 @@ pub(super) struct Receipts {
 impl Receipts {
     /// Reads those up to this incarnation.
     pub(super) async fn read(store: &Store, latest: u64) -> Result<Receipts, StoreError> {
-        let parse = |name: &str| -> Option<(u64, NodeId)> {
-            let (incarnation, broker) = name.rsplit('/').next()?.split_once('-')?;
-            incarnation.parse().ok().zip(broker.parse().ok())
-        };
         let mut found = Receipts::default();
         for object in objects::retried(|| store.list(DIRECTORY)).await? {
-            let Some((incarnation, broker)) = parse(&object.name).filter(|(incarnation, _)| *incarnation <= latest)
-            else {
-                continue;
-            };
+            let writer = objects::writer_in(&object.name).filter(|(incarnation, _)| *incarnation <= latest);
+            let Some((incarnation, broker)) = writer else { continue };
             match read(store, &object.name).await? {
                 Some(receipt) => found.all.push((incarnation, broker, receipt)),
                 None => found.corrupt.push((incarnation, object.name)),

@@ -18,7 +18,7 @@ use crate::wal::survey::Inventory;
 /// Further connectors of one topic are not named.
 const MAX_CONNECTORS: usize = 10_000;
 
-/// The source connectors by name, each with whether it has `auto.repair=true`, with which it reads its tables again by
+/// The source connectors by name, each with whether `auto.repair` is on, with which it reads its tables again by
 /// itself.
 pub(super) type Sources = BTreeMap<String, bool>;
 
@@ -78,8 +78,13 @@ fn apply(sources: &mut Sources, key: &[u8], value: Option<&[u8]>) {
     let names_topics = !text("topics").is_empty() || !text("topics.regex").is_empty();
     let class = text("connector.class");
     let is_source = !names_topics || class.rsplit('.').next().is_some_and(|name| name.contains("source"));
+    // This is the default of change capture's `auto.repair`.
+    let is_on_by_default = ["postgres", "mysql", "mariadb"].contains(&class.as_str())
+        && ["", "initial", "always", "when_needed"].contains(&text("snapshot.mode").as_str())
+        && ["", "none", "t"].contains(&text("skipped.operations").as_str());
+    let repairs = text("auto.repair") == "true" || text("auto.repair").is_empty() && is_on_by_default;
     if is_source && sources.len() < MAX_CONNECTORS {
-        sources.insert(name.to_owned(), text("auto.repair") == "true");
+        sources.insert(name.to_owned(), repairs);
     }
 }
 
@@ -93,7 +98,7 @@ mod tests {
     fn sources_are_named_but_no_sink_and_no_deleted_connector() {
         let mut sources = Sources::new();
         for (name, properties) in [
-            ("shop", Some(json!({"connector.class": "postgres", "auto.repair": "true"}))),
+            ("shop", Some(json!({"connector.class": "postgres"}))),
             ("lines", Some(json!({"connector.class": "file-source", "topic": "t"}))),
             ("copy", Some(json!({"connector.class": "org.example.MirrorSourceConnector", "topics": ".*"}))),
             ("sink", Some(json!({"connector.class": "org.opensource.FileSink", "topics.regex": "t"}))),

@@ -72,13 +72,13 @@ async fn newest_snapshot(
     let mut failure = RestoreError::NoBackup(store.url().to_owned());
     for incarnation in (0..=latest_incarnation).rev() {
         let directory = objects::metadata(incarnation);
-        for object in objects::retried(|| store.list(&directory)).await?.into_iter().rev() {
-            // A snapshot is named after its metadata offset.
-            let offset = object.name.rsplit('/').next().and_then(|version| version.parse().ok()).unwrap_or(0);
-            match objects::read(store, &object.name, MAX_BACKUP_BYTES, MetadataSnapshot::decode).await {
+        // A snapshot's version is its metadata offset.
+        for offset in objects::retried(|| objects::versions(store, &directory)).await?.into_iter().rev() {
+            let name = objects::version(&directory, offset);
+            match objects::read(store, &name, MAX_BACKUP_BYTES, MetadataSnapshot::decode).await {
                 // Fall back on an older snapshot. The error counts only if none can be read.
                 Err(error) if error.kind() == ErrorKind::Corrupt => {
-                    corrupt.push(object.name);
+                    corrupt.push(name);
                     failure = error.into();
                 }
                 read => return Ok((incarnation, offset, read?)),
@@ -157,8 +157,7 @@ impl Backup {
             for (number, epoch) in &receipt.offsets {
                 let directory = objects::offsets(*incarnation, *number);
                 let name = objects::version(&directory, (*epoch).into());
-                let prefix = directory + "/";
-                let newest = listed.iter().rfind(|object| object.name.starts_with(&prefix));
+                let newest = listed.iter().rfind(|object| objects::version_in(&directory, &object.name).is_some());
                 // The receipt's backup is missing or empty, and no later leader has written a newer one. The names sort
                 // by their leader epochs.
                 if newest.is_none_or(|newest| (&newest.name, newest.size) <= (&name, 0)) {
@@ -188,6 +187,7 @@ impl Backup {
             // One above the partition's highest leader epoch protects all that the old cluster has uploaded.
             store.put(&objects::keep(*key, self.ends[key].1.saturating_add(1)), Default::default()).await?;
             for (name, content) in filler {
+                store.make_private(name).await?;
                 store.put(name, content.clone()).await?;
             }
         }

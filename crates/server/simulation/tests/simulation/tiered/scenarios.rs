@@ -334,7 +334,13 @@ fn tiering_can_be_made_read_only_switched_off_and_switched_on_again() {
     configure(&mut world, Some(TOPIC), &[("remote.log.copy.disable", "true"), ("local.retention.ms", "-2")]);
     write_segments(&mut world, &["d", "e", "f"]);
     assert_eq!((segment_objects(&world).len(), world.values().len()), (9, 6));
-    configure(&mut world, Some(TOPIC), &[("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")]);
+    // The retention keeps the first three records, which no disk has.
+    const END: &[(&str, &str)] = &[("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")];
+    let mut client = world.client("admin");
+    assert!(!world.complete(async move { crate::clients::operator::configure(&mut client, Some(TOPIC), END).await }));
+    delete_records(&mut world, 3);
+    world.run_for(1_000);
+    configure(&mut world, Some(TOPIC), END);
     world.wait_for("remote segments stay", WAIT_MS, |world| segment_objects(world).is_empty());
     assert_eq!(world.values(), ["d", "e", "f"]);
     configure(&mut world, Some(TOPIC), &[("remote.log.copy.disable", "false")]);
