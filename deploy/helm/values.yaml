@@ -205,7 +205,7 @@ registry:
 tables:
   enabled: false
   replicas: 2
-  # The tables are in `tables` below store.url, unless this has store.url or catalog.uri.
+  # It needs catalog.uri, or store.url with another bucket than the backup's, and perhaps store.endpoint and store.region.
   config: {}
   # A Secret like store.secretName, whose keys need access only to the tables. Empty: the identity of serviceAccountName.
   storeSecretName: ""

@@ -57,7 +57,8 @@ def build_package(work: Path, link: str = "/run/vltava-binary", version: str = "
 def adapt(commands: str) -> str:
     """Fills in the manual's placeholders for the bucket, and keeps a busy machine from causing failovers."""
     settings = "".join(f" --set {key}={value}" for key, value in SLOW_FAILOVER.items())
-    commands = commands.replace("my-bucket", BUCKET).replace("MY_KEY_ID", ACCESS_KEY)
+    commands = commands.replace("my-lake", f"{BUCKET}/tables").replace("my-bucket", BUCKET)
+    commands = commands.replace("MY_KEY_ID", ACCESS_KEY)
     commands = commands.replace("MY_SECRET_KEY", f"{SECRET_KEY} --set vltava.store.endpoint=http://{MINIO}")
     return commands.replace("vltava setup init", f"vltava setup init{settings}")
 

@@ -44,7 +44,7 @@ def test_each_command_can_be_killed_and_repeated(machines):
 
 def test_lost_host_lost_disks_and_a_restore(machines, checks):
     machines.install(1, 2, 3)
-    machines.run(f"{INIT} --set vltava.backup.all.topics=true && cp -a prod backup && vltava setup deploy prod")
+    machines.run(f"{INIT} && cp -a prod backup && vltava setup deploy prod")
     machines.run(FIRST_RECORD)
 
     with checks.step("wrong properties replace none"):
@@ -179,7 +179,7 @@ def test_company_ca_with_configuration_management(machines, checks):
 
 def test_data_secrets_and_revocations_survive_mistakes(machines, checks):
     machines.install(1, 2, 3)
-    init = f"{INIT} --set log.dirs=/var/data --set vltava.backup.all.topics=true"
+    init = f"{INIT} --set log.dirs=/var/data"
     machines.run(f"{init} --set delegation.token.secret.key=hunter2")
 
     with checks.step("--format leaves the unmounted disk of a node alone that systemd has started"):

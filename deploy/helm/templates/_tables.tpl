@@ -2,16 +2,13 @@
 {{- define "vltava.tableKeys" -}}
 {{- $config := .Values.tables.config | default dict -}}
 {{- $store := .Values.store | default dict -}}
-{{- if not (or $store.url (get $config "store.url") (get $config "catalog.uri")) -}}
-  {{- fail "tables.enabled needs store.url, or store.url or catalog.uri under tables.config" -}}
+{{- if not (or (get $config "store.url") (get $config "catalog.uri")) -}}
+  {{- fail "tables.enabled needs store.url or catalog.uri under tables.config. Use another bucket than the backup's; if you have tables already, they are in `tables` below the chart's store.url" -}}
 {{- end -}}
 group.id: vltava-tables
 state.dir: /run/vltava-state
 {{- /* An external catalog chooses the location of its tables. */}}
 {{- if and $store.url (not (get $config "store.url")) }}
-{{- if not (get $config "catalog.uri") }}
-store.url: {{ print (trimSuffix "/" $store.url) "/tables" | quote }}
-{{- end }}
 {{- range $key, $value := pick $store "endpoint" "region" }}
 {{- if $value }}
 store.{{ $key }}: {{ quote $value }}

@@ -183,6 +183,19 @@ impl TablesConfig {
             return Err(ConfigError(text.to_owned()));
         }
 
+        // In a directory, the modes of the files keep the tables' readers from the backup. In a bucket, nothing does.
+        if let Some((url, Some(directory))) = &store.home
+            && !url.starts_with("file:")
+            && catalog.is_none()
+        {
+            return Err(ConfigError(format!(
+                "tables need a bucket of their own, because their readers must not read the backup's secrets: set \
+                 `vltava.tables.store.url`. If you have tables already, set it to {}/{directory}, and limit their \
+                 readers to that prefix",
+                url.trim_end_matches('/')
+            )));
+        }
+
         let selection = keys.selection()?;
         let registry = keys.registry()?;
         let maintenance = keys.maintenance()?;

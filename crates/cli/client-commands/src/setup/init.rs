@@ -28,7 +28,8 @@ const PROXY_SECRET: &str = "proxy.secret";
 #[command(after_help = "No host is contacted, and no file is overwritten. `vltava setup deploy` starts the cluster.
 
 Examples:
-  vltava setup init prod node-1.example node-2.example node-3.example --store s3://lake/prod
+  vltava setup init prod node-1.example node-2.example node-3.example --store s3://backups/prod
+  vltava setup init prod a.example --store s3://backups/prod --set vltava.tables.store.url=s3://lake/prod
   vltava setup init prod a.example b.example c.example --connect d.example,e.example
   vltava setup init prod a.example b.example c.example --ca chain.pem --ca-key intermediate.key")]
 pub(super) struct Init {
@@ -37,7 +38,7 @@ pub(super) struct Init {
     /// The nodes' DNS names or IPv4 addresses. All are brokers, and the first one, three or five are controllers too.
     #[arg(required = true, value_name = "HOST", value_parser = host::name)]
     hosts: Vec<String>,
-    /// The object store for backups, tiered topics and Iceberg tables, such as s3://lake/prod.
+    /// The object store for the backup of all topics and for tiered storage, such as s3://backups/prod.
     #[arg(long, value_name = "URL")]
     store: Option<String>,
     /// Set a key on every node; may be repeated. A secret is written to a file of its own.
@@ -150,7 +151,6 @@ impl Init {
         if self.hosts.len() > 1 && pairs::value(settings, "node.id").is_some() {
             return Err(Failure::usage("--set node.id would give all nodes one id; edit their files afterwards"));
         }
-        let has_store = pairs::value(settings, STORE_URL).is_some();
         let workers = if self.connect.is_empty() { &self.hosts } else { &self.connect };
         let empty_host =
             |name: &String| Host { name: name.clone(), directory: self.directory.join(name), parts: [].into() };
@@ -159,7 +159,7 @@ impl Init {
         let mut secrets = Files::new();
         let mut warnings = BTreeSet::new();
         for (index, name) in self.hosts.iter().enumerate() {
-            let mut node = properties::node(&self.hosts, index, workers, has_store);
+            let mut node = properties::node(&self.hosts, index, workers, settings);
             // `apply` sets the keys, and returns a file for each secret among them. These are the same for all nodes.
             secrets = properties::apply(&mut node, settings)?;
             warnings.extend(properties::validate(&node, settings)?);

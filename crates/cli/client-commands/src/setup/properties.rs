@@ -11,6 +11,7 @@ use super::site::Site;
 
 pub(super) const VOTERS: &str = "controller.quorum.voters";
 pub(super) const STORE_URL: &str = "vltava.store.url";
+const TABLES_STORE_URL: &str = "vltava.tables.store.url";
 pub(super) const CONSOLE_CONNECT_URL: &str = "vltava.console.connect.url";
 /// Further hosts are only brokers.
 const MAX_VOTERS: usize = 5;
@@ -58,8 +59,8 @@ pub(super) fn worker_url(host: &str) -> String {
 }
 
 /// The properties of the node `hosts[index]` of a new cluster.
-/// `workers` are the hosts of the Connect workers, and `has_store` is true if an object store is configured.
-pub(super) fn node(hosts: &[String], index: usize, workers: &[String], has_store: bool) -> Pairs {
+/// `workers` are the hosts of the Connect workers, and `settings` are the keys that the user has given.
+pub(super) fn node(hosts: &[String], index: usize, workers: &[String], settings: &Pairs) -> Pairs {
     let host = &hosts[index];
     let id = index + 1;
     let voters = &hosts[..voter_count(hosts.len())];
@@ -106,8 +107,14 @@ pub(super) fn node(hosts: &[String], index: usize, workers: &[String], has_store
          vltava.console.listener=https://{host}:9080
          {CONSOLE_CONNECT_URL}={workers}"
     ));
-    // The table service, which writes Iceberg tables, does not start without an object store.
-    if has_store {
+    let value = |key: &str| pairs::value(settings, key).filter(|value| !value.is_empty());
+    let has_no_backup = value("vltava.backup.enable").is_some_and(|value| value.eq_ignore_ascii_case("false"));
+    if value(STORE_URL).is_some() && !has_no_backup {
+        set(&mut properties, "vltava.backup.all.topics", "true");
+    }
+    // The table service needs a location, and shares the backup's store only if that is a directory.
+    let is_directory = value(STORE_URL).is_some_and(|url| url.starts_with("file:"));
+    if is_directory || value(TABLES_STORE_URL).or(value("vltava.tables.catalog.uri")).is_some() {
         set(&mut properties, "vltava.tables.listener", &format!("https://{host}:8181"));
     }
     // The internal topics default to three replicas, which a smaller cluster does not have.

@@ -189,6 +189,25 @@ fn wrong_setting_writes_nothing() {
 }
 
 #[test]
+fn store_backs_up_all_topics_and_a_bucket_gets_no_tables() {
+    for (flags, backs_up_all, has_tables) in [
+        ("", None, false),
+        ("--store s3://backups/a", Some("true"), false),
+        ("--store s3://backups/a --set vltava.tables.store.url=s3://lake/a", Some("true"), true),
+        ("--store file:///store --set vltava.backup.all.topics=false", Some("false"), true),
+        ("--store file:///store --set vltava.backup.enable=false", None, true),
+    ] {
+        let temporary = tempfile::tempdir().unwrap();
+        let prod = temporary.path().join("prod");
+        run(&prod, format!("init a --connect w {flags}").trim()).unwrap();
+        let hosts = Site::open(&prod).unwrap().hosts().unwrap();
+        let value = |key: &str| pairs::value(&hosts[0].parts[&Part::Node], key);
+        assert_eq!(value("vltava.backup.all.topics"), backs_up_all, "{flags}");
+        assert_eq!(value("vltava.tables.listener").is_some(), has_tables, "{flags}");
+    }
+}
+
+#[test]
 fn added_broker_has_the_settings_and_secrets_but_its_own_names_and_keys() {
     let temporary = tempfile::tempdir().unwrap();
     let prod = temporary.path().join("prod");

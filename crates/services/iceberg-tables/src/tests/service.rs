@@ -407,6 +407,17 @@ fn misspelt_keys_and_a_registry_url_without_a_scheme_are_reported() {
     assert!(read("table.enable", "true").contains("`topics` selects"));
 }
 
+#[test]
+fn tables_do_not_share_the_bucket_of_the_backup_by_default() {
+    let error = |own: &[(&str, &str)], cluster_url: &str| {
+        TablesConfig::from_properties(pairs(own), pairs(&[("url", cluster_url)])).err().map(|error| error.0)
+    };
+    assert!(error(&[], "s3://b/c").is_some_and(|it| it.contains("vltava.tables.store.url") && it.contains("c/tables")));
+    assert_eq!(error(&[("store.url", "s3://lake")], "s3://b/c"), None);
+    assert_eq!(error(&[("catalog.uri", "https://lake.example")], "s3://b/c"), None);
+    assert_eq!(error(&[], "file:///store"), None);
+}
+
 #[tokio::test]
 async fn location_that_overlaps_the_backup_is_rejected() {
     for (url, is_rejected) in
