@@ -90,12 +90,17 @@ def check_logins(source: Cluster, target: Cluster, files: list[dict[str, str]]) 
     expect_in("vltava.mirror.allowed.locations", configure("create old", files[-1] | unlisted, 1))
     expect_in("this cluster's id", configure("create old", {"bootstrap.servers": target.bootstrap}, 1))
     vltava(source, "acls add --principal User:alice --operation read --operation describe-configs --topic orders")
-    configure("create old --dry-run", files[0])
+    output = configure("create old --dry-run", files[0], 1)
+    for hidden in ("may hide topics:", "hides whether it has the topic _schemas", "may hide groups:"):
+        expect_in(hidden, output)
+    vltava(source, "acls add --principal User:alice --operation describe --group *")
+    selection = "--topics orders --config topics.exclude=_schemas"
+    configure(f"create old --dry-run {selection}", files[0])
     expect_equal("the mirrors", vltava(target, "mirrors list"), "no mirrors\n")
     yield "a dry run changes nothing, and wrong rights and settings are named"
 
     for end, settings in enumerate(files, 1):
-        configure("alter old" if end > 1 else "create old --config sync.interval.ms=100", settings)
+        configure("alter old" if end > 1 else f"create old {selection} --config sync.interval.ms=100", settings)
         vltava(source, "produce orders", lines="record\n")
         await_end(target, "old", "orders", end)
         outputs.append(vltava(target, "mirrors describe old --json"))

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use metadata::controller::AllocateProducerIds;
+use metadata::controller::{AllocateProducerIds, PRODUCER_ID_RANGE_LENGTH};
 use metadata::{Answer, Command};
 use replica_manager::cluster::MetadataCache;
 use tasks::BoxFuture;
@@ -31,10 +31,12 @@ impl ProducerIds {
         Box::pin(self.take_next(cluster))
     }
 
-    /// Takes an id from the block, and first requests a new block if it is used up.
+    /// Takes an id from the block, and first requests a new block if it is used up or retired.
     async fn take_next(&self, cluster: &MetadataCache) -> Result<i64, ErrorCode> {
         let mut block = self.block.lock().await;
-        if block.is_empty() {
+        // For a mirror, the controller leaves the range of ids that the source uses too. So does this broker.
+        let is_retired = cluster.image().next_producer_id() - block.end >= PRODUCER_ID_RANGE_LENGTH;
+        if block.is_empty() || is_retired {
             // The controller gives a block only to the broker's current registration, which the epoch identifies.
             let broker_epoch = cluster.broker_epoch();
             let command = AllocateProducerIds { broker_id: self.node, broker_epoch };

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use metadata::image::mirror::{ADOPTED_ACL, MirroredTopic, TopicState, acls_resource, encode_offsets};
-use security::{PatternType, Permission, ResourceType};
+use security::{Granted, Operation, PatternType, Permission, ResourceType};
 use types::{Str, Uuid};
 use wire::describe_acls_response::Resource;
 use wire::mirror_update::Acl;
@@ -77,11 +77,19 @@ impl Fields {
     }
 }
 
-/// The update that makes the copied ACLs equal to the source's, if they differ.
+#[derive(Default)]
+pub(super) struct Plan {
+    /// `None` if nothing changes.
+    pub(super) update: Option<MirrorUpdate>,
+    /// Describes the ACLs that are not copied until an operator decides.
+    pub(super) withheld: Vec<Str>,
+}
+
+/// Plans how to make the copied ACLs equal to the source's.
 /// `view` has the mirror's stored state and this cluster's metadata. `cluster_id` is the id of this cluster.
-pub(super) async fn plan(source: &mut Source, view: &View, cluster_id: &Str) -> Result<Option<MirrorUpdate>> {
+pub(super) async fn plan(source: &mut Source, view: &View, cluster_id: &Str) -> Result<Plan> {
     if !source.settings.copies_acls {
-        return Ok(None);
+        return Ok(Plan::default());
     }
     let response = read(source).await?;
     // The second argument is the permission that the error names if the source denies the request.
@@ -143,6 +151,23 @@ pub(super) async fn plan(source: &mut Source, view: &View, cluster_id: &Str) -> 
     // changed, its keys are rewritten, and `None` removes those that it does not need.
     let stored = MirroredTopic::from_iter(view.stored.iter().map(|(key, value)| (key.as_str(), value.as_str())));
     let applied = BTreeSet::from_iter(stored.offsets(APPLIED));
+
+    // The mirror cannot list all groups and transactional ids of the source, so it cannot narrow their ACLs as it does
+    // those of topics. It withholds a new one that is too wide.
+    let local = present.iter().filter(|(id, _)| !is_own(id)).map(|(_, acl)| acl);
+    let local = with_local_names(local, &at_source);
+    let existing: BTreeSet<&Fields> = present.values().collect();
+    let mut withheld = Vec::new();
+    wanted.retain(|acl| {
+        let is_new = !existing.contains(acl) && !applied.contains(&acl.fingerprint());
+        let Some(covered) = local.iter().find(|other| is_new && opens(acl, other)) else { return true };
+        if !source.settings.local_principals.matches(&acl.principal) {
+            withheld.push(super::leftovers::describe_too_wide(view, acl, covered));
+        }
+        false
+    });
+    let withheld = super::leftovers::limited(withheld.into_iter(), "acls");
+
     let current: BTreeSet<i64> = wanted.iter().map(Fields::fingerprint).collect();
     let mut settings = Vec::new();
     if current != applied {
@@ -162,10 +187,35 @@ pub(super) async fn plan(source: &mut Source, view: &View, cluster_id: &Str) -> 
     // The controller creates an ACL of the update that is missing, and adopts one that exists.
     let acls: Vec<Acl> = wanted.into_iter().chain(adopted).map(Fields::into_update).collect();
 
-    if acls.is_empty() && removed_acl_ids.is_empty() && settings.is_empty() {
-        return Ok(None);
-    }
-    Ok(Some(MirrorUpdate { acls, removed_acl_ids, settings, ..MirrorUpdate::default() }))
+    let has_changes = !(acls.is_empty() && removed_acl_ids.is_empty() && settings.is_empty());
+    let update = has_changes.then(|| MirrorUpdate { acls, removed_acl_ids, settings, ..MirrorUpdate::default() });
+    Ok(Plan { update, withheld })
+}
+
+/// Whether an ACL lets its principal use a group or a transactional id, and not only look at it.
+fn grants_use(acl: &Fields) -> bool {
+    let kind = ResourceType::from_code(acl.resource_type);
+    let operation = Granted::from_code(acl.operation);
+    matches!(kind, Some(ResourceType::Group | ResourceType::TransactionalId))
+        && acl.permission_type == Permission::Allow.code()
+        && !matches!(operation, Some(Granted::One(Operation::Describe | Operation::DescribeConfigs)))
+}
+
+/// Those of this cluster's ACLs that show a group or a transactional id of its own: no ACL of the source has the name.
+fn with_local_names<'a>(local: impl Iterator<Item = &'a Fields>, at_source: &BTreeSet<Fields>) -> Vec<&'a Fields> {
+    let shared: BTreeSet<(i8, &Str)> = at_source.iter().map(|acl| (acl.resource_type, &acl.resource_name)).collect();
+    let is_local =
+        |acl: &Fields| acl.resource_name != "*" && !shared.contains(&(acl.resource_type, &acl.resource_name));
+    local.filter(|acl| grants_use(acl) && is_local(acl)).collect()
+}
+
+/// Whether the prefix or the wildcard of `copied` lets another principal use what `local` names.
+fn opens(copied: &Fields, local: &Fields) -> bool {
+    let names = std::slice::from_ref(&local.resource_name);
+    grants_use(copied)
+        && copied.resource_type == local.resource_type
+        && copied.principal != local.principal
+        && !covered(names, copied.pattern_type, &copied.resource_name).is_empty()
 }
 
 /// Requests all ACLs of the source.

@@ -25,8 +25,8 @@ use super::topics::Plan;
 use super::view::{ACTIVE, MirrorState, PAUSED, PAUSED_MS, View, entry, of_topics, removal, setting};
 use super::watch::{About, DISMISSED_LAG, Problem};
 use super::{
-    METADATA_TIMEOUT, Mirrors, Result, acls, cleanup, failback, holes, invalid, leftovers, rejoin, source_groups,
-    topics, uncopied,
+    METADATA_TIMEOUT, Mirrors, Result, acls, cleanup, failback, hidden, holes, invalid, leftovers, rejoin,
+    source_groups, topics, uncopied,
 };
 
 const MAX_MIRRORS: usize = 100;
@@ -256,9 +256,8 @@ impl Mirrors {
         // A new mirror flags each share group as lacking its start offsets, so that a failover before they are copied
         // names those groups.
         let flags = if view.version == 0 { super::group_state::initial_flags(&groups) } else { Vec::new() };
-        response.notes.extend(groups.notes);
         if topics.is_empty() {
-            response.notes.push("no topic that the mirror may describe matches yet".into());
+            response.notes.push("no topic matches yet".into());
         }
         response.notes.extend(settings::comment_warnings(&stored));
 
@@ -270,8 +269,12 @@ impl Mirrors {
         }
         response.notes.extend(unmatched.iter().map(|(key, pattern)| uncopied::pattern_warning(key, pattern)));
 
-        // The ACL update is discarded. Planning it only tests whether the source's ACLs can be read.
-        let acl_error = acls::plan(&mut source, &view, &self.parts.cluster_id).await.err().map(|error| error.message);
+        let hidden = Box::pin(hidden::find(&mut source, &view)).await?;
+        // The ACL update is discarded. Planning it only tests whether the source's ACLs can be read and copied.
+        let acl_problems = match acls::plan(&mut source, &view, &self.parts.cluster_id).await {
+            Ok(plan) => plan.withheld,
+            Err(error) => vec![error.message],
+        };
         let mut leftover_topics = Vec::new();
         let mut revoked = Vec::new();
         // In a failback, the source once took over from this cluster, whose old topics are truncated. Topics and
@@ -299,7 +302,8 @@ impl Mirrors {
                 .into_iter()
                 .map(|problem| problem.text)
                 .chain(groups.problems)
-                .chain(acl_error)
+                .chain(hidden)
+                .chain(acl_problems)
                 .chain(revoked),
         );
         // The notes suggest `alter` if the mirror exists after this request, and a flag of `create` otherwise.

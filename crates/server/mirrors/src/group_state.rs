@@ -95,11 +95,13 @@ impl Mirrors {
             response.blockers.extend(self.copy_group_configs(source, view, found, is_full).await?);
             // In the overridden topics, the source's offsets replace even those that clients have set here.
             let overridden = if is_dry_run { &[] } else { returning };
-            let copied = self.copy_share_offsets(view, CARRY_FINAL, overridden, &found.shares).await?;
-            // The dry run of a failback overrides nothing. Its notes are dropped, because they would report offsets as
-            // kept that the real promotion replaces.
+            let mut copied = self.copy_share_offsets(view, CARRY_FINAL, overridden, &found.shares).await?;
+            // The dry run of a failback overrides nothing. It must not report offsets as kept that the real promotion
+            // replaces.
             if overridden == returning {
                 response.notes.extend(copied.notes);
+            } else {
+                copied.problems.retain(|problem| !problem.contains(super::resets::AHEAD));
             }
             response.blockers.extend(copied.problems);
         }

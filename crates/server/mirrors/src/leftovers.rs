@@ -194,8 +194,8 @@ fn lacking<'a>(
     found
 }
 
-/// Describes an ACL that differs, with the command that removes the difference and the setting that accepts it.
-fn describe_acl(view: &View, acl: &Fields, resource: &str) -> String {
+/// The flags of `vltava acls` that select an ACL, apart from its permission type.
+fn acl_flags(acl: &Fields) -> String {
     let Fields { resource_name: name, principal, host, .. } = acl;
     let flag = match ResourceType::from_code(acl.resource_type) {
         Some(ResourceType::Topic) => "topic",
@@ -207,13 +207,34 @@ fn describe_acl(view: &View, acl: &Fields, resource: &str) -> String {
         _ => "all".to_owned(),
     };
     let prefixed = if acl.pattern_type == PatternType::Prefixed.code() { " --prefixed" } else { "" };
-    let flags = format!(
+    format!(
         "--principal {} --host {} --operation {operation} --{flag}={}{prefixed}",
         shell_word(principal),
         shell_word(host),
         shell_word(name)
-    );
+    )
+}
 
+/// Describes an ACL of the source that is not copied, because it also covers the name in the ACL `local` of this
+/// cluster. The text has the command that grants it anyway, and the setting that leaves it out.
+pub(super) fn describe_too_wide(view: &View, acl: &Fields, local: &Fields) -> String {
+    let noun = if acl.resource_type == ResourceType::Group.code() { "group" } else { "transactional id" };
+    // The version is 0 while the mirror is being created.
+    let skip = add_pattern(view, view.version != 0, LOCAL_PRINCIPALS, &patterns::literal(&acl.principal));
+    format!(
+        "an ACL of {} is not copied, because it also covers the {noun} {} of {} here: to grant that, run \
+         `vltava acls add {}`; to leave it out, {skip}",
+        acl.principal,
+        local.resource_name,
+        local.principal,
+        acl_flags(acl)
+    )
+}
+
+/// Describes an ACL that differs, with the command that removes the difference and the setting that accepts it.
+fn describe_acl(view: &View, acl: &Fields, resource: &str) -> String {
+    let principal = &acl.principal;
+    let flags = acl_flags(acl);
     // The version is 0 while the mirror is being created.
     let keep = add_pattern(view, view.version != 0, LOCAL_PRINCIPALS, &patterns::literal(principal));
     if acl.permission_type == Permission::Deny.code() {
@@ -230,14 +251,14 @@ fn describe_acl(view: &View, acl: &Fields, resource: &str) -> String {
 }
 
 /// How an operator adds a pattern to a setting of the mirror, which may not exist yet.
-fn add_pattern(view: &View, mirror_exists: bool, key: &str, pattern: &str) -> String {
+pub(super) fn add_pattern(view: &View, mirror_exists: bool, key: &str, pattern: &str) -> String {
     let flag = format!("--config {}", shell_word(&format!("{key}+={pattern}")));
     if mirror_exists { format!("run `vltava mirrors alter {} {flag}`", view.name) } else { format!("add `{flag}`") }
 }
 
 /// The first texts, and a last one that counts the rest.
 /// `command` is the family of subcommands that lists the items.
-fn limited(mut texts: impl Iterator<Item = String>, command: &str) -> Vec<Str> {
+pub(super) fn limited(mut texts: impl Iterator<Item = String>, command: &str) -> Vec<Str> {
     let mut named: Vec<Str> = texts.by_ref().take(MAX_NAMED).map(Str::from).collect();
     if let more @ 1.. = texts.count() {
         named.push(format!("{more} more differ: compare `vltava {command} list` of both clusters").into());

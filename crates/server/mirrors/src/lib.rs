@@ -31,6 +31,7 @@ mod gaps;
 mod gather;
 mod group_state;
 mod held_offsets;
+mod hidden;
 mod holes;
 mod leftovers;
 mod lineage;

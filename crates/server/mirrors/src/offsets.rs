@@ -374,20 +374,17 @@ impl Mirrors {
             let kept = if task.kind == COMMIT_FINAL { kept } else { Vec::new() };
             // A missing offset compares as lower than any other.
             let behind = kept.iter().find(|commit| own(commit) < Some(commit.offset) || must_take(commit));
-            if let Some(Commit { topic, .. }) = behind.filter(|_| !local.has_members) {
-                let note =
-                    format!("group {id} was reset here, or has read less of {topic} here, and keeps its offsets");
-                report.notes.push(note.into());
-            } else if let Some(Commit { topic, .. }) = behind {
+            if let Some(Commit { topic, .. }) = behind.filter(|_| local.has_members) {
                 report.problems.push(
                     format!("group {id} has members here, so its offsets of {topic} cannot be copied: stop them")
                         .into(),
                 );
-            } else if let Some(Commit { topic, .. }) = kept.iter().find(|commit| own(commit) > Some(commit.offset)) {
-                report.notes.push(
-                    format!("group {id} has read {topic} further here than at the source, and keeps its offsets")
-                        .into(),
-                );
+            } else if let Some(source) = kept.iter().find(|commit| own(commit) > Some(commit.offset)) {
+                report.problems.push(super::resets::ahead(&task.mirror, id, source));
+            } else if let Some(Commit { topic, .. }) = behind {
+                let note =
+                    format!("group {id} was reset here, or has read less of {topic} here, and keeps its offsets");
+                report.notes.push(note.into());
             }
         }
         report.problems.extend(finish_commits(pending).await);

@@ -1,6 +1,9 @@
 //! Lists of regular expressions for whole names, as in `topics.include`.
 
+use std::collections::BTreeSet;
+
 use regex::{RegexSet, RegexSetBuilder};
+use regex_syntax::hir::literal::{Extractor, Literal};
 use types::Str;
 
 use super::{Result, invalid};
@@ -8,6 +11,16 @@ use super::{Result, invalid};
 /// The compiled size of the patterns of one key.
 const MAX_PATTERN_BYTES: usize = 4 << 20;
 const WILDCARD: &str = ".*";
+/// The longest name of a topic.
+const MAX_NAME_BYTES: usize = 249;
+
+/// A set of names, as an ACL can cover it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Names {
+    One(String),
+    /// The empty prefix stands for all names.
+    Prefix(String),
+}
 
 #[derive(Clone)]
 pub(super) struct Patterns {
@@ -55,6 +68,26 @@ impl Patterns {
         self.set.is_match(name)
     }
 
+    /// Names and prefixes that together include every match.
+    pub(super) fn names(&self) -> BTreeSet<Names> {
+        let of_literal = |literal: &Literal| {
+            let text = String::from_utf8_lossy(literal.as_bytes()).into_owned();
+            if literal.is_exact() { Names::One(text) } else { Names::Prefix(text) }
+        };
+        let mut extractor = Extractor::new();
+        extractor.limit_literal_len(MAX_NAME_BYTES);
+
+        let mut all = BTreeSet::new();
+        for text in &self.texts {
+            let starts = regex_syntax::parse(text).ok().map(|pattern| extractor.extract(&pattern));
+            match starts.as_ref().and_then(|starts| starts.literals()) {
+                Some(literals) => all.extend(literals.iter().map(of_literal)),
+                None => _ = all.insert(Names::Prefix(String::new())),
+            }
+        }
+        all
+    }
+
     pub(super) fn has_wildcard(&self) -> bool {
         self.texts.iter().any(|text| *text == WILDCARD)
     }
@@ -87,6 +120,16 @@ mod tests {
             assert!(patterns.matches(name) && patterns.matches("xx") && !patterns.matches("axb"), "{list}");
             assert_eq!(changed(&list, &literal(name), false), "x{1,2}");
         }
+    }
+
+    #[test]
+    fn patterns_give_their_names_or_prefixes() {
+        let names = |list: &str| Vec::from_iter(Patterns::parse("key", list).unwrap().names());
+        let one = |name: &str| Names::One(name.to_owned());
+        let prefix = |start: &str| Names::Prefix(start.to_owned());
+        assert_eq!(names(r"a\.b|c,orders.*"), [one("a.b"), one("c"), prefix("orders")]);
+        assert_eq!(names("(eu|us)-.+,a.b"), [prefix("a"), prefix("eu-"), prefix("us-")]);
+        assert_eq!(names(".*,.*-old"), [prefix("")]);
     }
 
     #[test]

@@ -25,8 +25,8 @@ use super::view::{
     LocalTopic, MirrorState, STOPPED, View, entry, names_of, of_topics, offset_entries, removal, setting,
 };
 use super::{
-    Key, Mirrors, Result, acls, cleanup, failback, gaps, invalid, leftovers, passwords, rejoin, source_groups, topics,
-    uncopied,
+    Key, Mirrors, Result, acls, cleanup, failback, gaps, hidden, invalid, leftovers, passwords, rejoin, source_groups,
+    topics, uncopied,
 };
 
 /// How long one request waits for the topics to become writable.
@@ -370,6 +370,7 @@ impl Mirrors {
 
         // A dry run checks this even if there are other blockers, so that it names these before the applications stop.
         if request.dry_run || response.blockers.is_empty() {
+            response.blockers.extend(Box::pin(hidden::find(source, view)).await?);
             let mut left = leftovers::topics(source, view, &listed);
             left.retain(|name| selection.includes(name));
             Box::pin(self.check_leftovers(source, view, &pending, &left, response)).await?;
@@ -437,7 +438,6 @@ impl Mirrors {
         // In a final read, an offset that an open transaction may still change is a problem.
         let is_final = true;
         let found = source_groups::read(source, ends, is_final).await;
-        response.notes.extend(found.notes.iter().cloned());
         response.blockers.extend(found.problems.iter().cloned());
         for id in found.groups.iter().filter(|group| group.is_active).map(|group| &group.group_id) {
             response

@@ -2,16 +2,22 @@
 //! offsets then grow stale, so the mirror reports it, and a failover names it. A *mirror* copies topics and their
 //! groups' offsets from a source cluster into this one.
 //!
-//! A failover also names a group that has consumed here and has no members now. The mirror cannot tell an application
-//! that has moved early from a test with the same group id, after which the application would skip records.
+//! The mirror cannot tell an application that has moved early from a test with the same group id, after which the
+//! application would skip records. So a promotion waits for a decision about a group that is further here than at the
+//! source. A failover cannot wait, and names a group that has consumed here and has no members now.
 
+use config::shell_word;
 use types::Str;
+use wire::mirror_task::Commit;
 
 use super::Mirrors;
 use super::offsets::is_reset;
+use super::patterns::literal;
 
 /// The task that reports a note for each group that was reset in the topics.
 pub(super) const RESETS: &str = "resets";
+/// The text by which the blocker of [`ahead`] is recognized.
+pub(super) const AHEAD: &str = "further here than at the source";
 /// The maximum number of notes of one broker.
 const MAX_NOTES: usize = 20;
 
@@ -20,6 +26,19 @@ pub(super) fn problem(id: &str, topic: &str) -> Str {
     format!(
         "group {id} was reset here, so its offsets of {topic} no longer follow its members at the source: to copy them \
          again, add it to groups.exclude, delete it here, and remove it from groups.exclude"
+    )
+    .into()
+}
+
+/// The blocker of a promotion for a consumer group or a share group that is beyond `source`, its offset at the source.
+pub(super) fn ahead(mirror: &str, id: &str, source: &Commit) -> Str {
+    let Commit { topic, partition, offset, .. } = source;
+    format!(
+        "group {id} has read {topic} {AHEAD}: if that was a test, stop it and run \
+         `vltava groups reset-offsets --topic={topic}:{partition} --to-offset {offset} --execute -- {}`; if its \
+         application has moved here, run `vltava mirrors alter {mirror} --config {}`",
+        shell_word(id),
+        shell_word(&format!("groups.exclude+={}", literal(id)))
     )
     .into()
 }

@@ -11,7 +11,7 @@ use security::jaas::LoginModule;
 use types::Str;
 use vltava_client::{AdminConfig, ClientConfig, KeyWarning};
 
-use super::patterns::Patterns;
+use super::patterns::{Names, Patterns};
 use super::{Result, invalid};
 
 pub(super) const DEFAULT_SCHEMAS_TOPIC: &str = "_schemas";
@@ -111,8 +111,18 @@ impl MirrorSettings {
 
     /// Names that start with two underscores belong to brokers and their vendors.
     pub(super) fn selects_topic(&self, name: &str) -> bool {
-        let [included, excluded] = &self.topics;
-        (included.matches(name) || self.schemas_topic == name) && !excluded.matches(name) && !name.starts_with("__")
+        (self.topics[0].matches(name) || self.schemas_topic == name) && !self.excludes_topic(name)
+    }
+
+    pub(super) fn excludes_topic(&self, name: &str) -> bool {
+        self.topics[1].matches(name) || name.starts_with("__")
+    }
+
+    /// Names and prefixes that include all selected topics.
+    pub(super) fn included_topics(&self) -> BTreeSet<Names> {
+        let mut names = self.topics[0].names();
+        names.extend((!self.schemas_topic.is_empty()).then(|| Names::One(self.schemas_topic.to_string())));
+        names
     }
 
     /// The patterns for topics that match none of the source's names, with their keys. An exclusion may also be meant
@@ -139,7 +149,16 @@ impl MirrorSettings {
     }
 
     pub(super) fn selects_group(&self, id: &str) -> bool {
-        self.groups[0].matches(id) && !self.groups[1].matches(id)
+        self.groups[0].matches(id) && !self.excludes_group(id)
+    }
+
+    pub(super) fn excludes_group(&self, id: &str) -> bool {
+        self.groups[1].matches(id)
+    }
+
+    /// Names and prefixes that include all selected groups.
+    pub(super) fn included_groups(&self) -> BTreeSet<Names> {
+        self.groups[0].names()
     }
 }
 

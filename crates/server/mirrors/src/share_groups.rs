@@ -41,6 +41,8 @@ const WAITING: Str = Str::from_static("waiting");
 struct Outcome {
     /// A topic in which the group keeps another offset than the source's, and whether a reset is the reason.
     kept: Option<(Str, bool)>,
+    /// The source's start offset in a partition in which the group keeps a higher one.
+    ahead: Option<Commit>,
     /// A partition still waits for its first copy.
     is_incomplete: bool,
     /// Set if a failback has replaced an offset that a client had changed here.
@@ -186,6 +188,11 @@ impl Mirrors {
                 report.group_ids.push(id.clone());
             }
             report.notes.extend(result.as_ref().ok().and_then(|outcome| outcome.note.clone()));
+            let ahead = result.as_ref().ok().and_then(|outcome| outcome.ahead.as_ref());
+            if let Some(source) = ahead.filter(|_| task.kind == CARRY_FINAL) {
+                report.problems.push(super::resets::ahead(&task.mirror, id, source));
+                continue;
+            }
             match result.map(|outcome| outcome.kept) {
                 // `true` means that a reset here keeps the offsets from following the members at the source.
                 Ok(Some((topic, true))) if group.is_active => report.problems.push(super::resets::problem(id, &topic)),
@@ -338,7 +345,12 @@ impl Mirrors {
                 let topic = taken.entry(topic_id).or_default();
                 topic.generation = generation;
                 topic.offsets.insert(commit.partition, offset);
-            } else if own != Some(offset) && (was_reset || outcome.kept.is_none()) {
+                continue;
+            }
+            if own > Some(offset) {
+                outcome.ahead.get_or_insert_with(|| commit.clone());
+            }
+            if own != Some(offset) && (was_reset || outcome.kept.is_none()) {
                 // One topic is reported, preferably one with a reset.
                 outcome.kept = Some((commit.topic.clone(), was_reset));
             }

@@ -26,8 +26,6 @@ pub(super) struct SourceGroups {
     pub(super) shares: Vec<Group>,
     /// All selected groups, also those without offsets.
     pub(super) listed: BTreeSet<Str>,
-    /// What is not copied.
-    pub(super) notes: Vec<Str>,
     /// Why offsets may be missing.
     pub(super) problems: Vec<Str>,
 }
@@ -52,13 +50,26 @@ pub(super) async fn read(source: &mut Source, ends: &BTreeMap<Key, Offset>, is_f
             found.problems.push(format!("cannot read the group offsets: {}", error.message).into());
         }
     }
-    if found.listed.is_empty() && found.problems.is_empty() {
-        found.notes.push(
-            "the source shows no group: if it has consumers, grant the mirror's principal Describe on their groups"
-                .into(),
-        );
-    }
     found
+}
+
+/// Those of these groups that the mirror's principal may not describe. Any broker can tell, because it checks the
+/// permission before it looks for the coordinator.
+pub(super) async fn denied(source: &mut Source, ids: &[Str]) -> Result<BTreeSet<Str>> {
+    let address = source.any.clone();
+    let mut connection = source.connect(&address).await?;
+    let mut denied = BTreeSet::new();
+    for ids in ids.chunks(GROUPS_AT_ONCE) {
+        let is_final = false;
+        let responses = tasks::timeout(REQUEST_TIMEOUT, fetch(&mut connection, ids, is_final)).await;
+        let responses =
+            responses.unwrap_or(Err(PeerError::TimedOut)).map_err(|error| source::failure(&address, &error))?;
+        for (id, response) in ids.iter().zip(responses) {
+            denied.extend((response.error_code == ErrorCode::GroupAuthorizationFailed.code()).then(|| id.clone()));
+        }
+    }
+    source.release(&address, connection);
+    Ok(denied)
 }
 
 /// The address of a group's coordinator at the source. ListGroups silently omits a group that has no coordinator or

@@ -421,8 +421,13 @@ impl Mirrors {
         if is_full || has_updates {
             Box::pin(self.inherit_lineage(source, view)).await?;
             match acls::plan(source, view, &self.parts.cluster_id).await {
-                Ok(Some(update)) => self.update(view, update).await?,
-                Ok(None) => {}
+                Ok(acls::Plan { update, withheld }) => {
+                    plan.problems
+                        .extend(withheld.into_iter().map(|text| Problem::new(About::Acls, super::invalid(text))));
+                    if let Some(update) = update {
+                        self.update(view, update).await?;
+                    }
+                }
                 Err(error) => plan.problems.push(Problem::new(About::Acls, error)),
             }
         }

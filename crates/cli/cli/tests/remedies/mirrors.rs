@@ -192,7 +192,7 @@ async fn records_that_a_failback_truncates_are_sent_again_once_and_byte_for_byte
     pair.target.run("vltava mirrors failover dr --accept-retention && vltava mirrors delete dr");
     // Streams writes this one again itself, so it is never sent.
     pair.source.run("echo word | vltava produce app-words-repartition");
-    pair.source.run(r"printf '\0\377\226\n' | vltava produce a.b --key k --header trace=7 --header trace=8");
+    pair.source.run(r"printf '\0\377\226\n' | vltava produce a.b --raw --key k --header trace=7 --header trace=8");
     pair.source.run("echo old | vltava produce table --key k");
     let last_record = || {
         let dump = pair.source.run(&format!(
@@ -327,6 +327,65 @@ fn quoted_after<'a>(text: &'a str, start: &str) -> Vec<&'a str> {
     line.split('`').skip(1).step_by(2).collect()
 }
 
+/// The output of a command that must fail.
+fn failure_of(operator: &Operator, line: &str) -> String {
+    let output = operator.try_run(&format!("{line} 2>&1"));
+    assert!(!output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn promotion_waits_for_a_decision_about_a_test_consumer_and_new_producers_get_unused_ids() {
+    let pair = Pair::start().await;
+    let producer_id = async || {
+        let request = wire::InitProducerIdRequest { transactional_id: None, ..Default::default() };
+        let ask = async || testkit::Client::connect(pair.target_node.address()).await.ask(1, &request).await;
+        wait_until("the broker has an id", ask, |response| response.error_code == 0).await.producer_id
+    };
+    assert!(producer_id().await < 1 << 32);
+    pair.source.run("vltava consume a.b --group shop && echo 2 | vltava produce a.b");
+    pair.create("");
+    assert!(producer_id().await >= 1 << 32);
+
+    pair.until_copied("a.b", "1\n2\n").await;
+    pair.target.wait_for_output("vltava groups list", "shop").await;
+    let read = || pair.target.run("vltava consume a.b --group shop");
+    assert_eq!(read(), "2\n");
+    let promote = "vltava mirrors promote dr --idle 0";
+    let blocked = async || failure_of(&pair.target, &format!("{promote} --wait 0"));
+    let output = wait_until("the group is the blocker", blocked, |output| output.contains("group shop has read")).await;
+    pair.target.run(quoted_after(&output, "group shop has read a.b further")[0]);
+    pair.target.run(promote);
+    assert_eq!(read(), "2\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn hidden_topics_and_wide_acls_stop_a_creation_and_a_promotion() {
+    let authorizer = ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
+    let pair = Pair::start_with(&[authorizer, ("allow.everyone.if.no.acl.found", "true")]).await;
+    // An ACL for another user closes a resource to the mirror.
+    let grant = |user: &str, resource: &str| format!("vltava acls add --principal User:{user} {resource}");
+    pair.source.run(&format!("vltava topics create pay && {}", grant("bank", "--operation read --topic pay")));
+    pair.source.run(&grant("app", "--operation write --transactional-id shop- --prefixed"));
+    pair.target.run(&grant("local", "--operation write --transactional-id shop-here"));
+
+    let file = pair.source_node.configuration().with_file_name("client.properties");
+    std::fs::write(&file, format!("bootstrap.servers={}\n", pair.source_node.address())).unwrap();
+    let create = format!("vltava mirrors create dr --source {} --acls", file.display());
+    let output = failure_of(&pair.target, &create);
+    pair.target.run(quoted_after(&output, "covers the transactional id shop-here of User:local")[0]);
+    pair.target.run(&format!("{create} {}", quoted_after(&output, "hides whether it has the topic pay")[0]));
+
+    pair.source.run(&grant("bank", "--operation read --topic loan --prefixed"));
+    pair.source.run(&grant("wide", "--operation write --transactional-id '*'"));
+    let promote = "vltava mirrors promote dr --idle 0";
+    let output = failure_of(&pair.target, &format!("{promote} --dry-run"));
+    pair.target.run(quoted_after(&output, "may hide topics that start with loan")[0]);
+    pair.target.run(quoted_after(&output, "an ACL of User:wide is not copied")[1]);
+    pair.target.run(promote);
+    assert!(!pair.target.run("vltava acls list").contains("User:wide"));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn failback_stops_at_topics_and_permissions_that_were_removed_on_the_standby() {
     let authorizer = ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
@@ -337,11 +396,7 @@ async fn failback_stops_at_topics_and_permissions_that_were_removed_on_the_stand
         format!("vltava acls {verb} --principal User:{user} --operation read --topic a. --prefixed")
     };
     let has = |cluster: &Operator, user: &str| cluster.run("vltava acls list").contains(&format!("User:{user}"));
-    let failure = |line: &str| {
-        let output = primary.try_run(&format!("{line} 2>&1"));
-        assert!(!output.status.success(), "{line}: {output:?}");
-        String::from_utf8(output.stdout).unwrap()
-    };
+    let failure = |line: &str| failure_of(primary, line);
     primary.run("vltava topics create retired");
     for user in ["revoked", "later", "stays", "shared", "moved"] {
         primary.run(&acl("add", user));

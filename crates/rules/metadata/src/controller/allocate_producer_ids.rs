@@ -11,7 +11,7 @@ use crate::state::lineage::RESTORED_PRODUCER_IDS;
 /// How many ids a broker gets at once.
 pub const PRODUCER_ID_BLOCK_LENGTH: i32 = 1_000;
 /// No cluster allocates this many producer ids. The ids below it are the common range, in which every cluster starts.
-const RANGE_LENGTH: i64 = 1 << 32;
+pub const PRODUCER_ID_RANGE_LENGTH: i64 = 1 << 32;
 
 /// Allocates a block of producer ids to a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,8 +48,7 @@ pub(super) fn allocate(draft: &mut Draft<'_>, command: AllocateProducerIds) -> R
 }
 
 /// Moves the next producer id to a random one, which other clusters are unlikely to use. A second call changes nothing.
-/// It runs when a mirror, which copies topics from another cluster, is removed: Apache Kafka may then start on these
-/// nodes.
+/// It runs from the creation of a mirror on, before any producer can have moved here from the mirror's source.
 ///
 /// Mirrored batches keep the source's producer ids. When a mirrored topic becomes writable, a control batch resets its
 /// producer state. Apache Kafka ignores that batch, so it would take the batches of a local producer with the same id
@@ -59,11 +58,11 @@ pub(super) fn leave_common_range(draft: &mut Draft<'_>, random: &mut Random) {
     // A restore from a backup raises the next id to a multiple of `RESTORED_PRODUCER_IDS` (2^40), so each restore
     // starts a new common range. An id beyond that range shows that the jump has been made.
     let since_restore = next % RESTORED_PRODUCER_IDS;
-    if since_restore >= RANGE_LENGTH {
+    if since_restore >= PRODUCER_ID_RANGE_LENGTH {
         return;
     }
     // The ids stay far below the next multiple, which would mean a restore.
-    let distance = RANGE_LENGTH + random.below(RESTORED_PRODUCER_IDS as usize / 2) as i64;
+    let distance = PRODUCER_ID_RANGE_LENGTH + random.below(RESTORED_PRODUCER_IDS as usize / 2) as i64;
     // No broker gets the skipped ids, so the record names no broker and no epoch.
     draft.push(MetadataRecord::ProducerIds(ProducerIdsRecord {
         broker_id: NO_NODE,

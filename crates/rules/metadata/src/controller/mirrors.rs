@@ -61,10 +61,8 @@ fn apply(draft: &mut Draft<'_>, update: &MirrorUpdate) -> Result<(), Refusal> {
         }
         clear(draft, &acls_resource(&update.mirror));
         clear(draft, &resource);
-        // Apache Kafka may start on this cluster's nodes from now on. It could mistake a local producer for a mirrored
-        // one with the same id, so new producer ids continue in a random range.
-        leave_common_range(draft, &mut random);
     }
+    leave_common_range(draft, &mut random);
     Ok(())
 }
 

@@ -233,7 +233,9 @@ fn group_offsets_are_clamped_and_follow_resets_until_the_group_has_moved() {
     pair.source().run_for(3_000);
     pair.source().commit_offset("reset", 0);
     pair.target().commit_offset("moved", 2);
-    assert!(pair.run("promote").notes.iter().any(|it| it.contains("group moved has read t further")));
+    pair.target().until_blocked(&action(FORTH, "promote"), "group moved has read t further");
+    pair.target().until_done(&with_settings(action(FORTH, "alter"), &[("groups.exclude+", "moved")]));
+    pair.run("promote");
     pair.source().commit_offset("reset", 3);
     pair.source().run_for(3_000);
     assert_eq!(

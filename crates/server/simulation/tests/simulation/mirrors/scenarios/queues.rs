@@ -77,6 +77,19 @@ fn reset_before_the_first_copy_stays() {
 }
 
 #[test]
+fn promotion_waits_for_a_queue_that_is_further_here() {
+    let pair = pair_of(&one_node(), &one_node(), &[]);
+    pair.source().start_queue_at(1);
+    let pair = pair.copy(&[]);
+    pair.target().run_for(3_000);
+    pair.target().start_queue_at(3);
+    pair.target().until_blocked(&action(FORTH, "promote"), "group workers has read t further");
+    pair.target().start_queue_at(1);
+    pair.run("promote");
+    assert_eq!(pair.target().queue_start(), 1);
+}
+
+#[test]
 fn failback_ends_with_the_start_offsets_of_the_standby() {
     let pair = pair_of(&one_node(), &one_node(), &[]).copy(&[]);
     pair.fail_over(|_| ());
