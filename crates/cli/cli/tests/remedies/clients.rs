@@ -77,21 +77,26 @@ async fn client_of_a_removed_version_stays_listed_after_its_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn client_that_expects_its_offsets_in_zookeeper_is_named() {
-    let cluster = TestCluster::combined(1).start().await;
+async fn client_that_expects_its_offsets_in_zookeeper_keeps_them_at_any_broker() {
+    let cluster = TestCluster::combined(2).start().await;
     let operator = Operator::of(cluster.address(1));
-    operator.run("vltava topics create t");
-    let mut client = Client::connect(cluster.address(1)).await;
-
-    // Version 0 for the group g and partition 0 of t. Nobody has looked for a coordinator, so there is none.
-    let partition = [0, 1, b'g', 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 1, 0, 0, 0, 0];
-    for (api, key, offset_and_metadata) in [("OffsetFetch", 9, &[][..]), ("OffsetCommit", 8, &[0; 10][..])] {
-        let frame = [&[0, key, 0, 0, 0, 0, 0, 1, 0, 3][..], b"job", &partition, offset_and_metadata].concat();
+    operator.run("vltava topics create t --replication-factor 2");
+    // Version 0 for the group g and partition 0 of t. Returns the response after the partition's number.
+    let send = async |broker: i32, key: u8, rest: &[u8]| {
+        let partition = [0, 1, b'g', 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 1, 0, 0, 0, 0];
+        let frame = [&[0, key, 0, 0, 0, 0, 0, 1, 0, 3][..], b"job", &partition, rest].concat();
+        let mut client = Client::connect(cluster.address(broker)).await;
         client.send_raw(&[&(frame.len() as i32).to_be_bytes()[..], &frame].concat()).await;
-        assert!(client.receive_raw().await.is_some());
-        operator
-            .wait_for_output("vltava clients", &format!("{api} v0 is rejected: it expects offsets in ZooKeeper"))
-            .await;
+        let response = client.receive_raw().await.unwrap();
+        let topic = response.iter().position(|byte| *byte == b't').unwrap();
+        response[topic + 9..].to_vec()
+    };
+
+    // At first, nobody has looked for a coordinator, so there is none.
+    for (writer, reader, offset) in [(1, 2, 5i64), (2, 1, 6), (1, 2, 7)] {
+        let offset_and_metadata = [&offset.to_be_bytes()[..], &[0, 1, b'm']].concat();
+        assert_eq!(send(writer, 8, &offset_and_metadata).await, [0, 0]);
+        assert_eq!(send(reader, 9, &[]).await, [&offset_and_metadata[..], &[0, 0]].concat());
     }
 }
 

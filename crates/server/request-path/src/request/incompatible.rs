@@ -1,5 +1,5 @@
 //! Names the client of a request that has an unsupported version or is malformed. Such a request closes its connection,
-//! as in Kafka, so the client itself sees only a disconnect. A client that expects its offsets in ZooKeeper is named too.
+//! as in Kafka, so the client itself sees only a disconnect. So is one whose offsets could not be forwarded.
 //!
 //! The log gets a line, and `vltava clients` and the condition `incompatible-client` read the node's list of rejections.
 
@@ -7,6 +7,7 @@ use activity_reports::RejectedRequest;
 use broker_state::activity::{ClientName, Connected, shortened};
 use broker_state::node::Node;
 use observe::RateLimitedLog;
+use types::ErrorCode;
 use wire::{Api, DecodeError};
 
 use super::{Context, Session};
@@ -31,8 +32,9 @@ pub(crate) enum Fault {
     Version,
     /// The request cannot be parsed at this field.
     Malformed { error: DecodeError, field: Option<String> },
-    /// It is for offsets in ZooKeeper, and has not reached the group's coordinator. The connection stays open.
-    NoCoordinator,
+    /// It is for offsets in ZooKeeper, and its forwarding to the group's coordinator has failed with this error. The
+    /// connection stays open.
+    NotForwarded(ErrorCode),
 }
 
 /// A request that its client cannot repeat with success.
@@ -61,7 +63,7 @@ impl Incompatible<'_> {
         let (line, summary) = match self.fault {
             Fault::Api | Fault::Version => (&UNSUPPORTED, "closed a connection: unsupported API or version"),
             Fault::Malformed { .. } => (&MALFORMED, "closed a connection: cannot parse the request"),
-            Fault::NoCoordinator => (&MISDIRECTED, "rejected a request for offsets in ZooKeeper"),
+            Fault::NotForwarded(_) => (&MISDIRECTED, "rejected a request for offsets in ZooKeeper"),
         };
         line.log(now, |left_out| {
             tracing::warn!(
@@ -108,8 +110,8 @@ impl Incompatible<'_> {
             Fault::Version => (format!("the version is too old, and the first supported one is {first}"), UPGRADE),
             Fault::Malformed { error, field: Some(field) } => (format!("it is malformed at {field} ({error})"), REPAIR),
             Fault::Malformed { error, field: None } => (format!("it is malformed ({error})"), REPAIR),
-            Fault::NoCoordinator => (
-                "it expects offsets in ZooKeeper, and this broker is not the group's coordinator".to_owned(),
+            Fault::NotForwarded(code) => (
+                format!("it expects offsets in ZooKeeper, and forwarding it to the group's coordinator gave {code}"),
                 USE_COORDINATOR,
             ),
         }

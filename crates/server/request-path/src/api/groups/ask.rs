@@ -6,6 +6,7 @@ use metadata::features::{GROUP_VERSION, STREAMS_VERSION};
 use types::{CONSUMER_OFFSETS, ErrorCode};
 use wire::Api;
 
+use super::forward::forward;
 use crate::request::Context;
 use crate::request::incompatible::Fault;
 
@@ -21,26 +22,24 @@ pub fn start(context: &Context, group_id: &str, command: Command) -> Result<Aske
 /// Submits a command to the group's coordinator, and waits for the result. An error code from the coordinator becomes
 /// `Err`, like a failure to submit.
 pub async fn ask(context: &Context, group_id: &str, command: Command) -> Result<Answer, ErrorCode> {
-    let asked = start(context, group_id, command).inspect_err(|code| note_error(context, *code))?;
-    match asked.answer().await {
+    if context.sent_version() == 0 && needs_forwarding(context, group_id) {
+        let forwarded = Box::pin(forward(context, group_id, command)).await;
+        // The client may ignore the error, so the operator must learn of it.
+        return forwarded.inspect_err(|code| context.report_incompatible(Fault::NotForwarded(*code)));
+    }
+    match start(context, group_id, command)?.answer().await {
         // `Done` is the response that has only an error code.
-        Answer::Done(code) if !code.is_none() => {
-            note_error(context, code);
-            Err(code)
-        }
+        Answer::Done(code) if !code.is_none() => Err(code),
         answer => Ok(answer),
     }
 }
 
-/// Reports a client as incompatible if it sends OffsetCommit 0 or OffsetFetch 0 to a broker that is not the
-/// coordinator. In Kafka 3, any broker serves these from ZooKeeper. Their clients therefore look for no coordinator,
-/// and some ignore the error.
+/// Whether a request of version 0 is for offsets, and this broker is not their coordinator or is still loading them.
 #[cold]
-fn note_error(context: &Context, code: ErrorCode) {
-    let is_for_zookeeper = context.sent_version() == 0 && matches!(context.api(), Api::OffsetCommit | Api::OffsetFetch);
-    if is_for_zookeeper && matches!(code, ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable) {
-        context.report_incompatible(Fault::NoCoordinator);
-    }
+fn needs_forwarding(context: &Context, group_id: &str) -> bool {
+    let partitions = context.node.cluster.image().topic(CONSUMER_OFFSETS).map(|topic| topic.partitions.len());
+    let is_here = |partitions| context.node.broker().groups.look_at(group_id, partitions, |_, _| Some(())).is_some();
+    matches!(context.api(), Api::OffsetCommit | Api::OffsetFetch) && !partitions.is_some_and(is_here)
 }
 
 /// The error for a result whose type does not match its command. Only a bug in Vltava can cause it.
