@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Parser};
+use client_commands::produce_consume::delivery::Delivery;
 use client_commands::produce_consume::sharing::{self, Acknowledgement};
 use terminal::exit::Failure;
 use terminal::pairs::{self, Pairs, default, set};
@@ -102,7 +103,7 @@ impl ConsoleShareConsumer {
             }
         };
         // `summary` makes the closing lines, such as the number of processed records.
-        Ok(summary(sharing::run(consumer, count, is_idle, print).await?, self.enable_systest_events))
+        Ok(summary(sharing::run(consumer, count, Delivery::Written, is_idle, print).await?, self.enable_systest_events))
     }
 }
 

@@ -3,6 +3,7 @@
 use activity::history::{self, Change, ChangeQuery, export, kind};
 use activity_reports::changes::{HIDDEN, Outcome};
 use clap::Args;
+use record_filter::csv;
 use terminal::exit::Failure;
 use terminal::output::{Report, time};
 use types::{CHANGE_HISTORY, SharedSort};
@@ -25,7 +26,7 @@ Examples:
   vltava cluster history
   vltava cluster history --topic orders
   vltava cluster history --user alice --since 7d
-  vltava cluster history --since 2026-01-01 --until 2026-04-01 --csv > q1.csv
+  vltava cluster history --since 2026-01-01 --until 2026-04-01 --csv --spreadsheet > q1.csv
   vltava cluster history --kind acl --name billing --json")]
 pub(super) struct History {
     /// Only this topic, its ACLs, and the offsets of groups in it.
@@ -58,6 +59,9 @@ pub(super) struct History {
     /// Print CSV, with one row for each entry.
     #[arg(long, conflicts_with = "json")]
     csv: bool,
+    /// Write the CSV for a spreadsheet: with a byte-order mark, and an apostrophe before text that would run as a formula.
+    #[arg(long, requires = "csv")]
+    spreadsheet: bool,
 }
 
 impl History {
@@ -71,6 +75,7 @@ impl History {
             return Err(Failure::usage("--since must be before --until"));
         }
         let as_csv = self.csv;
+        let is_for_spreadsheet = self.spreadsheet;
         let query = self.query();
 
         let show_progress = |offset| terminal::progress(&format!("searching the history, now at offset {offset}"));
@@ -82,7 +87,7 @@ impl History {
         };
         terminal::end_progress();
         if as_csv {
-            return print_csv(history);
+            return print_csv(history, is_for_spreadsheet);
         }
         // Only the text shows operations. The JSON document gets the single entries, through `report.set`.
         let operations = if as_json { Vec::new() } else { history::operations(&history.changes) };
@@ -139,18 +144,18 @@ impl History {
 }
 
 /// Prints the rows as they are formatted, because the history has no limit. Returns the warnings.
-fn print_csv(mut history: history::ChangeHistory) -> Result<Report, Failure> {
+fn print_csv(mut history: history::ChangeHistory, is_for_spreadsheet: bool) -> Result<Report, Failure> {
     const LIMIT_NOTE: &str = "--limit has left out older changes";
     // The entries come oldest first, with a gap entry at the end for each thing that the file lacks.
     let entries = export::take_entries(&mut history, LIMIT_NOTE, runtime::Clock::system().now_ms());
 
-    terminal::print(&(export::COLUMNS.join(",") + "\n"))?;
+    let mark = if is_for_spreadsheet { csv::BYTE_ORDER_MARK } else { "" };
+    let cell = |text: &str| if is_for_spreadsheet { csv::cell(text).0 } else { csv::quoted(text) };
+    terminal::print(&format!("{mark}{}\n", export::COLUMNS.join(",")))?;
     for entries in entries.chunks(ROWS_PER_WRITE) {
         let mut rows = Report::new();
         for change in entries {
-            // `cell` quotes the text and keeps a spreadsheet from evaluating it. Its second result says whether that
-            // changed the text.
-            let cells = export::row(change, time::format(change.at_ms)).map(|text| record_filter::csv::cell(&text).0);
+            let cells = export::row(change, time::format(change.at_ms)).map(|text| cell(&text));
             // On a terminal, `terminal::data` escapes control characters.
             rows.data(terminal::data(&cells.join(",")));
         }

@@ -35,7 +35,7 @@ use super::template::Template;
 /// Consume records from topics.
 #[derive(Debug, Args)]
 #[command(after_help = "Without --follow, the command stops at the current end of each partition. With a group, it
-commits only the offsets of records that it has printed.
+commits only the records that it has printed, and in a pipe only those that were read.
 
 Fields are key and value, with a JSON path such as value.items[*].sku, and header.NAME, partition,
 offset and timestamp; value[\"unit price\"] has a name with spaces or dots. A filter tests them with
@@ -58,7 +58,7 @@ Examples:
   vltava consume orders --key customer-7 --last 1         the newest record of a key
   vltava consume prices --current                         the newest record of each key
   vltava consume orders --fields 'key,value.total as total'   as JSON
-  vltava consume orders --fields 'key,timestamp,value.*' --csv > orders.csv
+  vltava consume orders --fields 'key,timestamp,value.*' --csv > orders.csv   add --spreadsheet for Excel
   vltava consume orders --format '%p:%o %k=%s\\n'
   vltava consume orders --registry http://localhost:8081   Avro, Protobuf and JSON Schema as JSON
   vltava consume orders --group billing --follow
@@ -84,7 +84,7 @@ pub struct Consume {
     /// newest N.
     #[arg(long, value_name = "N", conflicts_with_all = ["from", "to", "group"])]
     last: Option<usize>,
-    /// Where to stop: before this offset, time or age, or at latest.
+    /// Print only the records before this offset, time or age, or before latest.
     #[arg(long, value_name = "POINT", value_parser = point, allow_hyphen_values = true, conflicts_with = "follow")]
     to: Option<Point>,
     /// Exit after this many records.
@@ -131,6 +131,9 @@ pub struct Consume {
     /// Print CSV with a header [default fields: partition,offset,timestamp,key,value].
     #[arg(long, conflicts_with_all = ["format", "json"])]
     csv: bool,
+    /// Write the CSV for a spreadsheet: with a byte-order mark, and an apostrophe before text that would run as a formula.
+    #[arg(long, requires = "csv")]
+    spreadsheet: bool,
     #[command(flatten)]
     registry: Registry,
     /// Do not decode keys and values that are in the Schema Registry's wire format, except for a filter's JSON paths.
@@ -162,6 +165,12 @@ enum Point {
     Spec(OffsetSpec),
     /// This number of records before the end. [`Consume::run`] turns it into `--last`.
     Last(usize),
+}
+
+impl Point {
+    fn time_ms(self) -> Option<i64> {
+        if let Point::Spec(OffsetSpec::Timestamp(ms)) = self { Some(ms) } else { None }
+    }
 }
 
 /// Parses `--from`, which also takes `-N` for the last N records.
@@ -265,9 +274,10 @@ impl Consume {
 
     /// The output format that the flags select. The default is the value and a line feed.
     fn form(&self) -> Result<Form, Failure> {
+        let chosen = |fields: &str| Chosen::parse(fields, self.spreadsheet);
         Ok(match (&self.fields, &self.format) {
-            (fields, _) if self.csv => Form::Csv(Chosen::parse(fields.as_deref().unwrap_or(output::USUAL_FIELDS))?),
-            (Some(fields), _) => Form::JsonFields(Chosen::parse(fields)?),
+            (fields, _) if self.csv => Form::Csv(chosen(fields.as_deref().unwrap_or(output::USUAL_FIELDS))?),
+            (Some(fields), _) => Form::JsonFields(chosen(fields)?),
             _ if self.long => Form::Long,
             _ if self.connect.json => Form::Json,
             (None, Some(template)) => Form::Template(template.clone()),
@@ -292,7 +302,7 @@ impl Consume {
         let commits = self.group_to_join(&config).is_some();
         if !commits && config.group_id.is_some() {
             terminal::warn(
-                "with --partition, --last, --from or a filter, the group in `group.id` is not joined and gets no commits",
+                "with --partition, --last, --from, --to or a filter, the group in `group.id` is not joined and gets no commits",
             );
         }
         if !commits && !self.follow && self.from == Some(Point::Spec(OffsetSpec::Latest)) {
@@ -368,6 +378,7 @@ impl Consume {
         // A group can start at either end of the log, through `auto.offset.reset`.
         let is_an_end = matches!(self.from, None | Some(Point::Spec(OffsetSpec::Earliest | OffsetSpec::Latest)));
         !is_an_end
+            || self.to.and_then(Point::time_ms).is_some()
             || self.last.is_some()
             || !self.partition.is_empty()
             || self.is_filtered()
@@ -386,16 +397,18 @@ impl Consume {
         let partitions = self.partitions(consumer.admin()).await?;
         let mut ends = Ends { count: self.count, ..Ends::default() };
 
-        // Timestamps need not be in order, so a lookup reads to the end and skips each record outside `times_ms`. A
-        // member of a group must not, because it would commit the skipped records.
-        let tests_times = self.is_lookup() && !self.follow && self.group_to_join(&config).is_none();
-        let [from_ms, to_ms] = [self.from, self.to].map(|point| match point {
-            Some(Point::Spec(OffsetSpec::Timestamp(ms))) if tests_times => Some(ms),
-            _ => None,
-        });
+        // Timestamps need not be in order, so the command reads to the end and skips each record outside `times_ms`.
+        // With `--follow`, a time only says where to start.
+        let [from_ms, to_ms] =
+            [self.from, self.to].map(|point| point.and_then(Point::time_ms).filter(|_| !self.follow));
         ends.times_ms = from_ms.or(to_ms).map(|_| from_ms.unwrap_or(i64::MIN)..to_ms.unwrap_or(i64::MAX));
 
         if let Some(group) = self.group_to_join(&config) {
+            if to_ms.is_some() {
+                let words = "--to: with a time, a group would commit the later records that lie between the printed \
+                     ones. Stop at an offset or with --count, or omit --group";
+                return Err(Failure::usage(words));
+            }
             if self.selects_records() {
                 let words = "--from: a group resumes from its committed offsets; only earliest and latest are \
                      allowed, and they apply when it has none. Use `vltava groups reset-offsets` to change its offsets";
@@ -418,12 +431,6 @@ impl Consume {
         }
 
         match self.to {
-            Some(Point::Spec(OffsetSpec::Timestamp(before_ms))) => {
-                // Unless each timestamp is tested against `times_ms`, a partition ends at its first record that is too
-                // new. There may be no such record, so it also ends at its current end.
-                ends.before_ms = Some(before_ms).filter(|_| !tests_times);
-                ends.at_present_end = true;
-            }
             Some(Point::Offset(offset)) => {
                 // An end beyond the log would never be reached.
                 let end_offsets = consumer.end_offsets(partitions).await?;

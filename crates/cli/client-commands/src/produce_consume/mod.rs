@@ -3,6 +3,7 @@
 //!
 //! | question | file |
 //! |---|---|
+//! | Which encoding does the input have? | `charset.rs` |
 //! | How does a line become a record? | `line_format.rs` |
 //! | How do JSON values and CSV rows become records? | `json_values.rs`, `csv_rows.rs`, `csv_rows/`, `escapes.rs`, `columns.rs`, `columns/` |
 //! | Which value does a cell have? | `cells/` |
@@ -14,6 +15,7 @@
 //! | How are Avro, Protobuf and JSON Schema read and written? | `registry/` |
 //! | How are records sent, and what if one fails? | `sending.rs` |
 //! | What is read, where does it end, what is committed? | `reading.rs` |
+//! | When does a printed record count as delivered? | `delivery.rs` |
 //! | When is a record of a share group acknowledged? | `sharing.rs` |
 //! | Where do the last N records start? | `last.rs` |
 //! | What do the words of `--format` mean? | `template.rs` |
@@ -23,13 +25,13 @@ mod charset;
 mod columns;
 pub mod consume;
 mod csv_rows;
+pub mod delivery;
 mod escapes;
 mod json;
 mod json_values;
 mod last;
 pub mod line_format;
 pub mod lines;
-mod pipe;
 mod positions;
 pub mod produce;
 pub mod reading;

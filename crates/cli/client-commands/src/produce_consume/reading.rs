@@ -1,19 +1,19 @@
 //! Prints records to standard output: where reading ends, and which offsets are committed.
 //!
 //! ```text
-//! poll ─▶ print into memory ─▶ one write to standard output ─▶ commit what was written ─▶ poll …
+//! poll ─▶ print into memory ─▶ deliver to standard output ─▶ commit what was delivered ─▶ poll …
 //! ```
 //!
-//! **Only printed records are committed**: a commit names the record after the last one that standard output has
-//! accepted. After a closed pipe, Ctrl-C or an unprintable record, the offsets stay at the last complete write. At the
-//! end, a partition without records gets a commit of its start position, so that the next run does not miss the records
-//! that arrive in between.
+//! **Only delivered records are committed**, also after a closed pipe, Ctrl-C or an unprintable record. At the end, a
+//! partition without records gets a commit of its start position, so that the next run does not miss the records that
+//! arrive in between.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Write};
+use std::io;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use terminal::exit::Failure;
 use terminal::stop::Stop;
 use terminal::waiting;
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use types::TopicPartition;
 use vltava_client::{CommitError, CommittedOffset, Consumer, ConsumerRecord};
 
-use super::pipe::Pipe;
+use super::delivery::{self, Batch, Delivery};
 
 /// How long one poll waits.
 pub(super) const POLL: Duration = Duration::from_millis(200);
@@ -37,8 +37,6 @@ pub struct Ends {
     pub offsets: BTreeMap<TopicPartition, i64>,
     /// At the ends that partitions have when they are first read.
     pub at_present_end: bool,
-    /// Before records of this time or later; a partition ends at the first of them.
-    pub before_ms: Option<i64>,
     /// Records with other timestamps are left out, and end nothing.
     pub times_ms: Option<std::ops::Range<i64>>,
     /// When no record has arrived for this long.
@@ -58,28 +56,27 @@ pub struct Outcome {
     pub(super) is_interrupted: bool,
 }
 
-/// Reads and prints until one of the ends or Ctrl-C.
+/// Reads and prints for Kafka's console consumer, until one of the ends or Ctrl-C.
 pub async fn run(
     consumer: Consumer,
     ends: Ends,
     commits: bool,
     mut print: impl AsyncFnMut(&ConsumerRecord, &mut Vec<u8>) -> Result<(), Failure>,
 ) -> Result<Outcome, Failure> {
-    run_selected(consumer, ends, commits, async |record, output| print(record, output).await.map(|()| true)).await
+    // A program may read the output of Kafka's tool only after the tool has ended by itself.
+    let delivery = if ends.count.is_some() || ends.idle.is_some() { Delivery::Written } else { Delivery::Read };
+    let print = async |record: &ConsumerRecord, output: &mut Vec<u8>| print(record, output).await.map(|()| true);
+    run_selected(consumer, ends, commits.then_some(delivery), print).await
 }
 
 /// Like [`run`]. `print` returns false for a record that it leaves out, which does not count.
-/// With `commits`, the offsets of the printed records are committed to the consumer's group.
+/// With `commits`, the offsets of the records that are delivered in this way are committed to the consumer's group.
 pub(super) async fn run_selected(
     mut consumer: Consumer,
     mut ends: Ends,
-    commits: bool,
+    commits: Option<Delivery>,
     mut print: impl AsyncFnMut(&ConsumerRecord, &mut Vec<u8>) -> Result<bool, Failure>,
 ) -> Result<Outcome, Failure> {
-    // `pipe` notices a reader that exits early, such as `head`, so that records which it never read are not committed.
-    // It is `None` for a terminal or a file, and also with a count: the user has then said how many records the reader
-    // takes.
-    let mut pipe = Pipe::of_output().filter(|_| commits && ends.count.is_none());
     let mut silence = Silence::default();
     // Whether this member has had no partitions for `WITHOUT_PARTITIONS`.
     let mut is_unassigned = false;
@@ -119,94 +116,59 @@ pub(super) async fn run_selected(
 
         silence.after_poll(&consumer, records.is_empty());
         touched.extend(records.partitions());
-        for record in &records {
-            ends.note(record);
-        }
 
-        let mut buffer = Vec::new();
-        // For each partition, the offset after the last record that was printed from this poll.
-        let mut printed: BTreeMap<TopicPartition, CommittedOffset> = BTreeMap::new();
+        let mut batch = Batch::default();
+        let mut printed = Vec::new();
         let mut result = Ok(());
-        let mut has_reader_left = false;
         for record in records.iter().filter(|record| !ends.is_beyond(record)) {
-            if ends.count.is_some_and(|count| outcome.printed >= count) {
+            if ends.count.is_some_and(|count| outcome.printed + printed.len() as u64 >= count) {
                 break;
             }
 
             // Printing waits only to fetch a schema.
             let is_printed = tokio::select! {
                 biased;
-                result = print(record, &mut buffer) => result,
+                result = print(record, &mut batch.text) => result,
                 () = stop.asked() => {
                     outcome.is_interrupted = true;
                     break;
                 }
             };
             match is_printed {
-                Ok(true) => outcome.printed += 1,
-                Ok(false) => continue,
+                Ok(true) => {
+                    batch.end_record();
+                    printed.push(record);
+                }
+                Ok(false) => {}
                 Err(failure) => {
                     result = Err(failure);
                     break;
                 }
             }
-
-            // `takes_one` is true for the first ten writes. They have one record each, so that a reader which wants
-            // only those is not given more.
-            if let Some(pipe) = pipe.as_mut().filter(|pipe| pipe.takes_one()) {
-                let written = stop.finish(write(std::mem::take(&mut buffer))).await.unwrap_or(Ok(false));
-                // This record has not reached the reader, so it is not committed.
-                if !matches!(written, Ok(true)) {
-                    result = written.map(drop).map_err(Failure::from);
-                    has_reader_left = true;
-                    break;
-                }
-                // This waits a moment for the reader to exit. The record counts as read even if it does.
-                has_reader_left = pipe.is_closed_after_write().await;
-            }
-
-            // The epoch lets the next consumer detect a truncated log or a deposed leader.
-            let next = CommittedOffset { leader_epoch: record.leader_epoch, ..CommittedOffset::new(record.offset + 1) };
-            printed.insert(record.partition.clone(), next);
-            if has_reader_left {
-                break;
-            }
         }
 
-        // The buffer is empty if nothing was printed, or if each record has been written alone.
-        let is_batch = !buffer.is_empty();
-        match stop.finish(write(buffer)).await {
-            // The write returns false if the reader has closed the pipe.
-            Some(Ok(is_read)) => outcome.unread = !is_read,
-            Some(Err(error)) => break Err(error.into()),
-            None => {
-                outcome.unread = true;
-                outcome.is_interrupted = true;
-            }
-        }
-
-        // A reader that exits after a write of several records may have read any part of them, so none is committed.
-        if let Some(pipe) = pipe.as_mut().filter(|_| is_batch)
-            && pipe.is_closed_after_write().await
-        {
-            terminal::warn(
-                "the reader has closed the pipe, so the last records were not committed; to commit an exact number of \
-                 records, use --count",
-            );
-            outcome.unread = true;
-        }
-        if outcome.unread {
+        let delivered = match batch.deliver(commits.unwrap_or(Delivery::Written), &mut stop).await {
+            Ok(delivered) => delivered,
+            Err(error) => break Err(error.into()),
+        };
+        outcome.printed += delivered.count as u64;
+        outcome.unread = delivered.has_reader_left;
+        outcome.is_interrupted |= delivered.count < printed.len() && stop.asked().now_or_never().is_some();
+        if delivered.count > 0 {
+            last_printed_at = Instant::now();
+        } else if outcome.unread {
             break Ok(());
         }
 
-        if !printed.is_empty() {
-            last_printed_at = Instant::now();
+        for record in &printed[..delivered.count] {
+            // The epoch lets the next consumer detect a truncated log or a deposed leader.
+            let next = CommittedOffset { leader_epoch: record.leader_epoch, ..CommittedOffset::new(record.offset + 1) };
+            uncommitted.insert(record.partition.clone(), next);
         }
         let assigned = consumer.assignment();
-        uncommitted.extend(printed);
         // A partition that a rebalance has moved is no longer this member's to commit.
         uncommitted.retain(|partition, _| assigned.contains(partition));
-        if commits && !uncommitted.is_empty() {
+        if commits.is_some() && !uncommitted.is_empty() {
             match stop.finish(consumer.commit_offsets(uncommitted.clone())).await {
                 Some(Ok(())) => uncommitted.clear(),
                 // Do not retry, because that could undo what another member has committed since.
@@ -230,8 +192,7 @@ pub(super) async fn run_selected(
         }
 
         // The records before a failed one are written and committed by now.
-        if result.is_err() || has_reader_left {
-            outcome.unread = has_reader_left;
+        if result.is_err() || outcome.unread || outcome.is_interrupted {
             break result;
         }
         if ends.idle.is_some_and(|idle| last_printed_at.elapsed() >= idle) {
@@ -256,7 +217,7 @@ pub(super) async fn run_selected(
         }
     };
 
-    let commits_positions = commits && result.is_ok();
+    let commits_positions = commits.is_some() && result.is_ok();
     let ended = async {
         let kept =
             if commits_positions { commit_positions(&mut consumer, &touched, uncommitted).await } else { Ok(()) };
@@ -329,16 +290,7 @@ impl Ends {
     /// Whether a record is outside the requested offsets or times, and so is not printed.
     fn is_beyond(&self, record: &ConsumerRecord) -> bool {
         self.offsets.get(&record.partition).is_some_and(|end| record.offset >= *end)
-            || self.before_ms.is_some_and(|end| record.timestamp_ms >= end)
             || self.times_ms.as_ref().is_some_and(|times| !times.contains(&record.timestamp_ms))
-    }
-
-    /// Ends a partition at its first record whose timestamp is `before_ms` or later.
-    fn note(&mut self, record: &ConsumerRecord) {
-        if self.before_ms.is_some_and(|end| record.timestamp_ms >= end) {
-            let end = self.offsets.entry(record.partition.clone()).or_insert(record.offset);
-            *end = (*end).min(record.offset);
-        }
     }
 
     /// Whether the count is reached, or every assigned partition is at its end. A partition without an end never is.
@@ -365,9 +317,5 @@ pub async fn write(bytes: Vec<u8>) -> io::Result<bool> {
         return Ok(true);
     }
     let mut out = io::PipeWriter::from(io::stdout().as_fd().try_clone_to_owned()?);
-    match tokio::task::spawn_blocking(move || out.write_all(&bytes)).await? {
-        Ok(()) => Ok(true),
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => Err(error),
-    }
+    tokio::task::spawn_blocking(move || delivery::write_all(&mut out, &bytes)).await?
 }

@@ -1,5 +1,5 @@
-//! Prints the records of a share group. A record is acknowledged only after standard output has taken it; all other
-//! records are released.
+//! Prints the records of a share group. A record is acknowledged only after it is delivered; all other records
+//! are released.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use terminal::stop::Stop;
 use tokio::time::Instant;
 use vltava_client::{ShareConsumer, ShareRecord};
 
-use super::reading::{Outcome, POLL, write};
+use super::delivery::{Batch, Delivery};
+use super::reading::{Outcome, POLL};
 
 /// How a printed record is acknowledged.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
@@ -29,6 +30,7 @@ pub enum Acknowledgement {
 pub async fn run(
     mut consumer: ShareConsumer,
     count: Option<u64>,
+    delivery: Delivery,
     mut is_idle: impl AsyncFnMut(&ShareConsumer, Duration) -> Result<bool, Failure>,
     mut print: impl AsyncFnMut(&ShareRecord, &mut Vec<u8>) -> Result<Acknowledgement, Failure>,
 ) -> Result<Outcome, Failure> {
@@ -43,13 +45,14 @@ pub async fn run(
     let work = async {
         while !outcome.idle && !outcome.unread && count.is_none_or(|count| outcome.printed < count) {
             let left = count.and_then(|count| usize::try_from(count - outcome.printed).ok()).unwrap_or(usize::MAX);
-            let mut text = Vec::new();
+            let mut batch = Batch::default();
             let mut printed = Vec::new();
             let next = async {
                 // The poll waits for up to `POLL`. A fetch may acquire more records than it requests, and those beyond
                 // `left` are released without being printed.
                 for record in consumer.poll_at_most(left, POLL).await?.into_iter().take(left) {
-                    printed.push((print(&record, &mut text).await?, record));
+                    printed.push((print(&record, &mut batch.text).await?, record));
+                    batch.end_record();
                 }
                 if printed.is_empty() {
                     let assigned = consumer.assignment().len();
@@ -67,10 +70,10 @@ pub async fn run(
                 result = next => result,
             };
 
-            // `write` returns false if the reader has closed the pipe. That, or a write that outlasts the grace period,
-            // sets `unread`, and the records stay unacknowledged.
-            outcome.unread = !stop.finish(write(text)).await.unwrap_or(Ok(false))?;
-            if !outcome.unread && !printed.is_empty() {
+            let delivered = batch.deliver(delivery, &mut stop).await?;
+            outcome.unread = delivered.has_reader_left;
+            printed.truncate(delivered.count);
+            if !printed.is_empty() {
                 outcome.printed += printed.len() as u64;
                 printed.into_iter().for_each(acknowledge);
                 // The records are already printed, so a failed commit is only a warning. They may be delivered again.

@@ -72,6 +72,9 @@ pub struct Sql {
     /// Print CSV with a header.
     #[arg(long, conflicts_with_all = ["json", "into"])]
     csv: bool,
+    /// Write the CSV for a spreadsheet: with a byte-order mark, and an apostrophe before text that would run as a formula.
+    #[arg(long, requires = "csv")]
+    spreadsheet: bool,
     /// Run the query after each step of this length, such as 1s or 5m.
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     every: Option<i64>,
@@ -270,7 +273,9 @@ impl Sql {
 
     /// Runs the query and prints its rows, until the result ends or a stop signal arrives.
     async fn print(&self, settings: &Settings, options: Options, task: Task) -> Result<ExitCode, Failure> {
-        let form = if self.csv {
+        let form = if self.spreadsheet {
+            Form::Spreadsheet
+        } else if self.csv {
             Form::Csv
         } else if self.connect.json {
             Form::Json

@@ -25,6 +25,8 @@ pub(super) enum Form {
     /// An object on each line.
     Json,
     Csv,
+    /// CSV with a byte-order mark, and apostrophes before formulas.
+    Spreadsheet,
 }
 
 /// The printer of one query. A standing query is one that runs again after each step of time, with `--every`.
@@ -48,9 +50,8 @@ pub(super) struct Output {
     /// The end of the step that is running.
     step_end_ms: Option<i64>,
     adds_step_to_csv: bool,
-    /// Whether standard output is a file, and whether a cell in it has got an apostrophe.
+    /// Whether standard output is a file.
     is_file: bool,
-    has_guarded: bool,
     /// The output that is not written yet.
     text: String,
     has_rows: bool,
@@ -75,7 +76,6 @@ impl Output {
             step_end_ms: None,
             adds_step_to_csv: false,
             is_file: terminal::output_is_file(),
-            has_guarded: false,
             text: String::new(),
             has_rows: false,
             shows_progress: false,
@@ -147,7 +147,10 @@ impl Output {
         let step = self.every_ms.map(|_| STEP_COLUMN);
         // The names are leaked, because a `Table` takes only `'static` ones.
         self.header = step.into_iter().chain(columns.iter().map(|name| &*terminal::visible(name).leak())).collect();
-        if self.form == Form::Csv {
+        if self.form == Form::Spreadsheet && self.columns.is_empty() {
+            self.text += record_filter::csv::BYTE_ORDER_MARK;
+        }
+        if matches!(self.form, Form::Csv | Form::Spreadsheet) {
             // A statement that selects `:end` has that column already.
             self.adds_step_to_csv = step.is_some() && !columns.iter().any(|name| name == STEP_COLUMN);
             let names = columns.iter().map(String::as_str).chain(step.filter(|_| self.adds_step_to_csv));
@@ -164,7 +167,7 @@ impl Output {
             Form::Json => {
                 self.text += &(terminal::json(topic_sql::json_object(self.columns.iter().zip(&values))) + "\n")
             }
-            Form::Csv => {
+            Form::Csv | Form::Spreadsheet => {
                 if self.adds_step_to_csv {
                     let end = self.step_end_ms.map(record_filter::time::format);
                     values.push(end.map_or(Value::Null, Value::Text));
@@ -181,13 +184,8 @@ impl Output {
         }
     }
 
-    /// As in `consume`, a pipe gets the exact text, and a file is safe to open in a spreadsheet.
     fn add_csv(&mut self, values: &[Value]) {
-        // In a file, a cell is guarded with an apostrophe if it looks like a formula. The user is warned once.
-        let (cells, guarded): (Vec<String>, Vec<bool>) = values.iter().map(|value| value.csv(self.is_file)).unzip();
-        if guarded.contains(&true) && !std::mem::replace(&mut self.has_guarded, true) {
-            self.warn("text that a spreadsheet would run as a formula gets an apostrophe; a pipe gets the exact text");
-        }
+        let cells: Vec<String> = values.iter().map(|value| value.csv(self.form == Form::Spreadsheet).0).collect();
         // `terminal::data` escapes control characters on a terminal, and leaves the text unchanged elsewhere.
         self.text += &terminal::data(&cells.join(","));
         self.text.push('\n');

@@ -100,7 +100,7 @@ pub(super) async fn show(context: Context) -> Outcome {
 
     if page.form.is_checked("live") {
         page.tail = Some(tail::link(&query));
-    } else if query.filter.is_empty() {
+    } else if !query.is_search() {
         page.results = Some(list(&context, source, query, extent).await?);
     } else if context.wants_json() || page.form.is_checked("wait") {
         // Without a script to read events, the page waits for the search, which then sends only its final result. The

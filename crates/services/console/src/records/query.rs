@@ -105,6 +105,11 @@ impl Query {
         Ok((query, source, extent))
     }
 
+    /// Whether a page may have to read far more records than it shows.
+    pub(super) fn is_search(&self) -> bool {
+        !self.filter.is_empty() || self.scope.until_ms.is_some()
+    }
+
     /// The link to an end point below the list, with the same selection.
     pub(super) fn link_to(&self, end_point: &str) -> Link {
         let link = Link::to(format!("{}/{end_point}", self.link.path()));

@@ -120,7 +120,7 @@ impl Pager {
             older,
             newer,
             is_complete,
-            is_search: !self.query.filter.is_empty(),
+            is_search: self.query.is_search(),
             is_oldest_first: self.query.order == Direction::Newer,
             is_unused: !has_time && warnings.is_empty() && self.extent.ranges.values().all(|range| range.is_empty()),
             scanned_records: self.scan.matcher.records,

@@ -64,8 +64,9 @@ impl Matcher {
     pub(super) async fn accepts(&mut self, record: &ConsumerRecord) -> bool {
         self.records += 1;
         self.bytes += reader::size(record) as u64;
-        // Timestamps need not ascend, so older records can follow the offset at which the scope starts.
-        if self.scope.since_ms.is_some_and(|since_ms| record.timestamp_ms < since_ms) {
+        // Timestamps need not ascend, so each record is tested.
+        let times_ms = self.scope.since_ms.unwrap_or(i64::MIN)..=self.scope.until_ms.unwrap_or(i64::MAX);
+        if !times_ms.contains(&record.timestamp_ms) {
             return false;
         }
         let parts @ [key, value] = self.decoding.decode(record, self.filter.reads()).await;
@@ -142,7 +143,7 @@ impl Scan {
         let nonempty_partitions = ranges.values().filter(|range| !range.is_empty()).count().max(1);
         // Without a filter every record matches. The first windows then hold about four pages together, and none more
         // than one.
-        let first_length = match matcher.filter.is_empty() {
+        let first_length = match matcher.filter.is_empty() && matcher.scope.until_ms.is_none() {
             true => (4 * limit).div_ceil(nonempty_partitions).min(limit),
             false => FIRST_SEARCH_RECORDS.div_ceil(nonempty_partitions),
         };

@@ -35,7 +35,7 @@ pub(super) struct Scope {
     pub(super) partition: Option<i32>,
     /// A partition starts at its first record with this timestamp or a later one.
     pub(super) since_ms: Option<i64>,
-    /// A partition ends before its first record with a later timestamp.
+    /// Records with a later timestamp are left out. It limits no offsets, because timestamps need not ascend.
     pub(super) until_ms: Option<i64>,
 }
 
@@ -107,7 +107,7 @@ impl Source {
         Decoding::new(self.registry.clone(), self.view.choices.clone())
     }
 
-    /// Looks up the offsets of a scope, with at most three requests to each leader. An error is about the whole topic.
+    /// Looks up the offsets of a scope, with at most two requests to each leader. An error is about the whole topic.
     pub(super) async fn extent(&self, scope: Scope) -> Result<Extent, AdminError> {
         let partitions = partitions(&self.admin, &self.topic).await?;
         let mut extent = Extent { partition_count: partitions.len(), ..Extent::default() };
@@ -123,14 +123,8 @@ impl Source {
         }
 
         // The ranges start without limits, and each ListOffsets request narrows them. A search by time has no offset if
-        // no record is that recent: the end then stays, and the start moves to the end.
+        // no record is that recent, and the start then moves to the end.
         self.narrow(&mut extent, OffsetSpec::Latest, |range, end| range.end = end.unwrap_or(0)).await;
-        if let Some(until_ms) = scope.until_ms {
-            // The search finds the first record at or after a time, so adding 1 keeps the records of `until_ms` in the
-            // range.
-            let spec = OffsetSpec::Timestamp(until_ms.saturating_add(1));
-            self.narrow(&mut extent, spec, |range, end| range.end = range.end.min(end.unwrap_or(Offset::MAX))).await;
-        }
         let spec = scope.since_ms.map_or(OffsetSpec::Earliest, OffsetSpec::Timestamp);
         self.narrow(&mut extent, spec, |range, start| range.start = range.end.min(start.unwrap_or(Offset::MAX))).await;
         Ok(extent)

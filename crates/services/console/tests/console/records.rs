@@ -119,6 +119,11 @@ async fn paging_neither_skips_nor_repeats_with_unordered_timestamps() {
         found.sort_unstable();
         assert_eq!(found, (0..400).step_by(step).collect::<Vec<_>>(), "{query}");
     }
+    for (query, link) in [("since=2&until=5", "older"), ("since=2&until=5&order=oldest", "newer")] {
+        let mut found = all(&browser, query, link).await;
+        found.sort_unstable();
+        assert_eq!(found, (0..400).filter(|n| (2..=5).contains(&(n * 7919 % 13))).collect::<Vec<_>>(), "{query}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -35,16 +35,15 @@ pub(super) struct Chosen {
     /// Whether numbers and booleans from the key or the value get quotes in CSV, which programs rely on. It is false if
     /// any field uses `*`, `as` or `integer`. Only text then has quotes, so that `produce` can tell the two apart.
     quotes_numbers: bool,
-    /// Whether the output is a file. A spreadsheet may open it, so it gets a byte-order mark, and apostrophes before
-    /// formulas.
-    is_file: bool,
+    /// Whether the CSV gets a byte-order mark, and apostrophes before formulas. Otherwise it has the exact text.
+    is_for_spreadsheet: bool,
     /// The kinds of warning that were printed, each with its column.
     warned: BTreeSet<(&'static str, String)>,
 }
 
 impl Chosen {
     /// Parses the value of `--fields`.
-    pub(super) fn parse(text: &str) -> Result<Chosen, Failure> {
+    pub(super) fn parse(text: &str, is_for_spreadsheet: bool) -> Result<Chosen, Failure> {
         let typed = Column::list(text).map_err(|error| Failure::usage(error).about("--fields"))?;
         if typed.is_empty() {
             return Err(Failure::usage("--fields: expected fields such as key,value.total,header.source"));
@@ -62,7 +61,7 @@ impl Chosen {
             typed,
             declared: BTreeMap::new(),
             has_header: false,
-            is_file: terminal::output_is_file(),
+            is_for_spreadsheet,
             warned: BTreeSet::new(),
         };
         chosen.expand();
@@ -146,12 +145,12 @@ impl Chosen {
         if std::mem::replace(&mut self.has_header, true) {
             return String::new();
         }
-        // A spreadsheet needs the mark, and a program behind a pipe would take it as part of the first name.
-        let mark = if self.is_file { csv::BYTE_ORDER_MARK } else { "" };
-        // `guarded` quotes a name and puts an apostrophe before a formula. Its flag, whether it has added one, is not
-        // needed.
-        let quote =
-            |column: &Column| if self.is_file { csv::guarded(column.name()).0 } else { csv::quoted(column.name()) };
+        // A spreadsheet needs the mark, and another program would take it as part of the first name.
+        let mark = if self.is_for_spreadsheet { csv::BYTE_ORDER_MARK } else { "" };
+        let quote = |column: &Column| match self.is_for_spreadsheet {
+            true => csv::guarded(column.name()).0,
+            false => csv::quoted(column.name()),
+        };
         format!("{mark}{}\n", self.columns.iter().map(quote).collect::<Vec<_>>().join(","))
     }
 
@@ -241,7 +240,7 @@ impl Chosen {
         kind.digits()
     }
 
-    /// The CSV text of one cell. It warns if a spreadsheet would run the cell as a formula, or change its value.
+    /// The CSV text of one cell. For a spreadsheet, it warns if that would change the value.
     fn cell(&mut self, record: &ConsumerRecord, column: &Column, cell: Cell<'_>) -> String {
         // Whether the column is a record's whole key or value, and not a field within one.
         let is_whole = ["key", "value"].contains(&column.source());
@@ -264,31 +263,13 @@ impl Chosen {
                 (csv::quoted(&text), text.clone(), csv::loses_digits(&text))
             }
             Cell::Literal(text) => (text.to_string(), text.clone(), csv::loses_digits(&text)),
-            // The flag of `guarded` is true if it has put an apostrophe before a formula.
-            Cell::Text(text) => match csv::guarded(&text) {
-                (cell, true) if self.is_file => {
-                    self.warn("formulas", column, record, &|| {
-                        "has text that a spreadsheet would run as a formula, so it gets an apostrophe at its start, or after a \
-                         semicolon, tab or line break. `produce --csv` removes these from the unchanged file, and a \
-                         pipe gets the exact text"
-                            .to_owned()
-                    });
-                    return cell;
-                }
-                // A pipe or a terminal gets the exact text, because a program would take the apostrophe for data.
-                (_, true) => {
-                    self.warn("formulas", column, record, &|| {
-                        "has text that a spreadsheet would run as a formula. Only in a file does it get an apostrophe \
-                         in front"
-                            .to_owned()
-                    });
-                    return csv::quoted(&text);
-                }
-                (cell, false) => (cell, text.clone(), csv::is_changed_by_spreadsheets(&text)),
-            },
+            Cell::Text(text) if !self.is_for_spreadsheet => return csv::quoted(&text),
+            Cell::Text(text) => {
+                let (cell, has_apostrophe) = csv::guarded(&text);
+                (cell, text.clone(), !has_apostrophe && csv::is_changed_by_spreadsheets(&text))
+            }
         };
-        // Output on a terminal does not reach a spreadsheet.
-        if is_changed && !terminal::is_displayed() {
+        if is_changed && self.is_for_spreadsheet {
             self.warn("values that a spreadsheet changes", column, record, &|| {
                 let text = config::text::excerpt(&*text);
                 format!("has values such as '{text}', which a spreadsheet changes unless it imports the column as text")

@@ -12,6 +12,7 @@ use vltava_client::{Admin, Consumer, ConsumerConfig, IsolationLevel, OffsetSpec}
 use super::held::Held;
 use super::output::Printer;
 use super::{Consume, Selector, show_progress};
+use crate::produce_consume::delivery::Delivery;
 use crate::produce_consume::reading::{self, Ends, Outcome};
 
 /// Held records are written to standard output in pieces of about this size.
@@ -37,6 +38,9 @@ impl Consume {
             // With `--follow`, the command would miss the records that arrive during the wait, so it waits in the
             // background.
             if self.follow { drop(tokio::spawn(wait)) } else { wait.await }
+        }
+        if self.current && self.from.is_none() {
+            super::held::check_whole(consumer.admin(), self.partitions(consumer.admin()).await?).await?;
         }
         // This moves the consumer to its first record. `ends` says where the reading stops.
         let (consumer, mut ends) = self.begin(consumer, config.clone(), selector).await?;
@@ -68,7 +72,7 @@ impl Consume {
         let is_filtered = self.is_filtered();
         let mut count = 0;
         // The closure returns whether it has printed the record. With a filter, the selector shows the progress.
-        reading::run_selected(consumer, ends, commits, async |record, output| {
+        reading::run_selected(consumer, ends, commits.then_some(Delivery::Read), async |record, output| {
             if !is_filtered {
                 show_progress(&mut count);
             } else if !selector.accepts(record).await? {
@@ -95,7 +99,7 @@ async fn survey(
     for (partition, position) in consumer.positions() {
         surveyor.seek(&partition, position.offset)?;
     }
-    let commits = false;
+    let commits = None;
     let outcome = reading::run_selected(surveyor, ends, commits, async |record, _| {
         let is_match = selector.accepts(record).await?;
         if is_match {
@@ -120,7 +124,7 @@ async fn print_held(
 ) -> Result<Outcome, Failure> {
     // `--count` limits the result, and not the reading.
     let count = ends.count.take().map_or(usize::MAX, |count| count as usize);
-    let commits = false;
+    let commits = None;
     let outcome = reading::run_selected(consumer, ends, commits, async |record, _| {
         // `false` reports that the record was not printed.
         held.add(record, selector.accepts(record).await?).map(|()| false)

@@ -9,6 +9,7 @@ use types::TopicPartition;
 use vltava_client::{Admin, ShareConsumer, ShareConsumerConfig, ShareRecord};
 
 use super::Consume;
+use crate::produce_consume::delivery::Delivery;
 use crate::produce_consume::reading::Outcome;
 use crate::produce_consume::sharing::{self, Acknowledgement};
 
@@ -50,7 +51,7 @@ impl Consume {
         };
 
         // This polls and prints until `self.count` records are printed, a stop signal arrives, or `is_idle` ends it.
-        let outcome = sharing::run(consumer, self.count, is_idle, print).await?;
+        let outcome = sharing::run(consumer, self.count, Delivery::Read, is_idle, print).await?;
         // `outcome.idle` means that the command has ended because no more records arrived.
         if is_new && outcome.idle && outcome.printed == 0 {
             terminal::warn(
