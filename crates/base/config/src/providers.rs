@@ -18,7 +18,7 @@ use regex::Regex;
 
 use crate::error::{ConfigError, Warning};
 use crate::properties::Properties;
-use crate::text::decode_exactly;
+use crate::text::decode;
 use crate::value::list;
 
 /// The key that names the providers.
@@ -248,8 +248,7 @@ impl Provider {
                     return Err("the directory must be followed by the name of a file in it".to_owned());
                 }
                 let bytes = content(&directory.join(variable.key), allowed.as_deref(), lookup)?;
-                // The file may hold a secret, so `decode_exactly` fails instead of guessing at an ambiguous encoding.
-                decode_exactly(&bytes).map(String::from).map_err(|error| error.to_string())
+                decode(&bytes).map(String::from).map_err(|error| error.to_string())
             }
         }
     }

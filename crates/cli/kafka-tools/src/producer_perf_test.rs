@@ -206,8 +206,7 @@ impl ProducerPerfTest {
         if let Some(file) = &self.payload_file {
             terminal::print(&format!("Reading payloads from: {}\n", std::path::absolute(file)?.display()))?;
             let content = if Disk::os().exists(file) { input::bytes(file, MAX_PAYLOAD_BYTES)? } else { Vec::new() };
-            let text =
-                config::text::decode_exactly(&content).map_err(|error| Failure::new(error).about(file.display()))?;
+            let text = config::text::decode(&content).map_err(|error| Failure::new(error).about(file.display()))?;
             let all: Vec<Vec<u8>> = text
                 .trim_end_matches(&self.payload_delimiter)
                 .split(&self.payload_delimiter)

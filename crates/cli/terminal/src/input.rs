@@ -57,7 +57,7 @@ pub fn json(bytes: &[u8]) -> Result<Value, String> {
 /// The text of a JSON or schema file, without the NUL or end-of-file character that some editors leave at the end.
 pub fn document(bytes: &[u8]) -> Result<String, String> {
     // For the schema parsers only LF ends a `//` comment, so with CR it would hide the rest of the file.
-    let text = text::unix_line_ends(&text::decode_exactly(bytes).map_err(|error| error.to_string())?);
+    let text = text::unix_line_ends(&text::decode(bytes).map_err(|error| error.to_string())?);
     // Of the trailing white space and control characters, only ASCII white space is kept.
     let (content, end) = text.split_at(text.trim_end_matches(|c: char| c.is_whitespace() || c.is_control()).len());
     Ok(content.chars().chain(end.chars().filter(char::is_ascii_whitespace)).collect())

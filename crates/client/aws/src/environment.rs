@@ -51,7 +51,10 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
 pub(crate) async fn read_file(path: &str) -> Result<Option<String>, Error> {
     let owned = path.to_owned();
     match blocking(move || Disk::os().read_bounded(Path::new(&owned), MAX_BYTES)).await? {
-        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).trim().to_owned())),
+        Ok(bytes) => match config::text::decode(&bytes) {
+            Ok(text) => Ok(Some(text.trim().to_owned())),
+            Err(error) => Err(Error::permanent(format!("cannot read {path}: {error}"))),
+        },
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         // A user may have set the secret itself instead of its path, so `shown_location` masks such a text.
         Err(error) => Err(Error::permanent(format!("cannot read {}: {error}", tls::store::shown_location(path)))),

@@ -32,8 +32,7 @@ impl Profile {
     /// Adds the values of this profile's section in the text of an INI file.
     fn add(&mut self, text: &str) {
         let mut is_selected = false;
-        // U+FEFF is a byte order mark.
-        for line in text.trim_start_matches('\u{feff}').lines() {
+        for line in text.lines() {
             // A comment after a value starts with a space and `#` or `;`. In a line that starts with `#` or `;`, that
             // character becomes part of the key, so no lookup finds it.
             let line = [" #", " ;"].iter().fold(line, |line, comment| line.split(comment).next().unwrap_or(line));

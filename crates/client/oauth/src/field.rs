@@ -77,7 +77,7 @@ pub(crate) fn read(disk: &Disk, path: &Path) -> Result<String, Unavailable> {
     // A file can be missing or empty while it is rotated, so these errors are not permanent.
     let for_now = |problem: String| Unavailable { is_final: false, ..Unavailable::invalid(path, problem) };
     let bytes = disk.read_bounded(path, MAX_TOKEN_BYTES).map_err(|error| for_now(error.to_string()))?;
-    let text = config::text::decode(&bytes).map_err(|_| Unavailable::invalid(path, "it is not a text file"))?;
+    let text = config::text::decode(&bytes).map_err(|error| Unavailable::invalid(path, error.to_string()))?;
     Some(text.trim().to_owned()).filter(|text| !text.is_empty()).ok_or_else(|| for_now("it is empty".to_owned()))
 }
 

@@ -120,7 +120,6 @@ impl Source {
                 // The first error is a failure of the blocking task, and the second is that of the read. Neither is
                 // retriable.
                 let bytes = read.map_err(ReadError::rejected)?.map_err(ReadError::rejected)?;
-                // `decode` removes a byte-order mark, and converts UTF-16 and Latin-1 to UTF-8.
                 let text = config::text::decode(&bytes).map_err(ReadError::rejected)?;
                 Ok(Bytes::from(text.into_owned()))
             }

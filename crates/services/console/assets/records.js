@@ -95,9 +95,13 @@ document.addEventListener("DOMContentLoaded", () => {
   }
 
   // Some Windows programs save text as UTF-16, with a byte order mark.
-  function decode(bytes) {
+  function decode(name, bytes) {
     const encoding = { "255,254": "utf-16le", "254,255": "utf-16be" }[new Uint8Array(bytes.slice(0, 2)).join()];
-    return new TextDecoder(encoding).decode(bytes);
+    try {
+      return new TextDecoder(encoding, { fatal: true }).decode(bytes);
+    } catch {
+      throw new Error(`${name} is not valid text. Save it as UTF-8.`);
+    }
   }
 
   // The chosen files go into the form as text. Files past the limit are not read.
@@ -109,7 +113,7 @@ document.addEventListener("DOMContentLoaded", () => {
       button.disabled = error.hidden = true;
       try {
         if (files.reduce((sum, file) => sum + file.size, 0) > limit) throw new Error(`The upload is larger than ${limit / 1024} KiB.`);
-        texts = await Promise.all(files.map(async (file) => [`file:${file.name}`, decode(await file.arrayBuffer())]));
+        texts = await Promise.all(files.map(async (file) => [`file:${file.name}`, decode(file.name, await file.arrayBuffer())]));
       } catch ({ message }) {
         [texts, input.value, error.textContent, error.hidden] = [[], "", message, false];
       }

@@ -235,16 +235,10 @@ fn in_file(mut problem: Problem, file: &str) -> Problem {
 
 /// Decodes a file to text with Unix line ends.
 fn decode(bytes: &[u8]) -> Result<String, Problem> {
-    let text = text::decode_exactly(bytes).map_err(|error| Problem::new(error.to_string()))?;
+    let text = text::decode(bytes).map_err(|error| Problem::at_line(error.line, error.fault.to_string()))?;
     // Files that were concatenated keep their byte order marks, and some editors end a file with NUL or Ctrl-Z.
     let text = text::unix_line_ends(&text).replace("\n\u{feff}", "\n");
-    let text = text.trim_end_matches(['\0', '\u{1a}']);
-
-    // The parser would take a NUL for the end of the file, and the objects after it would be removed.
-    match text.lines().position(|line| line.contains('\0')) {
-        Some(index) => Err(Problem::at_line(index + 1, "the file has a NUL character; restore it".to_owned())),
-        None => Ok(text.to_owned()),
-    }
+    Ok(text.trim_end_matches(['\0', '\u{1a}']).to_owned())
 }
 
 /// Whether an unknown `kind` is a typing error: a supported kind in another case, or none that Strimzi's API group has.

@@ -1,15 +1,13 @@
 //! Reads a file or a pipe line by line, with a limit on the length of a line.
 
-use std::io::{self, BufRead, BufReader, Cursor, Read};
-
-use super::{Encoding, MARKS, SAMPLE_BYTES, TextError, Utf16, marked, unmarked};
+use std::io::{self, BufRead, Read};
 
 /// What the lines of an input hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Content {
-    /// Text. LF, CRLF and CR end a line, and UTF-16 is detected without a byte-order mark too.
+    /// Text. LF, CRLF and CR end a line.
     Text,
-    /// Any bytes. LF and CRLF end a line, and only a byte-order mark causes a conversion.
+    /// Any bytes. LF and CRLF end a line.
     Bytes,
 }
 
@@ -24,13 +22,11 @@ pub enum LineError {
     Io(#[from] io::Error),
 }
 
-/// The lines of an input, without their line ends. A byte-order mark is skipped, and UTF-16 is converted to UTF-8.
+/// The lines of an input, without their line ends.
 pub struct Lines<'a> {
     input: Box<dyn BufRead + 'a>,
     content: Content,
     limit: usize,
-    is_converted: bool,
-    looks_like_utf16: bool,
     /// The last line ended with CR, so an LF that follows belongs to it.
     is_after_cr: bool,
     /// The rest of a line that was too long is still to be skipped.
@@ -38,48 +34,9 @@ pub struct Lines<'a> {
 }
 
 impl<'a> Lines<'a> {
-    /// Waits for the first bytes to detect the encoding. `limit` is the maximum length of a line in bytes.
-    pub fn new(mut input: impl BufRead + 'a, content: Content, limit: usize) -> io::Result<Lines<'a>> {
-        let mut start = read_start(&mut input)?;
-        // `unmarked` guesses UTF-16 from its zero bytes, and `marked` recognizes a byte-order mark. `Narrow` is UTF-8
-        // or Latin-1, and is not converted.
-        let guessed = unmarked(&start);
-        // Binary data can have such zero bytes too, so only text is converted without a mark.
-        let fallback = if content == Content::Text { guessed } else { Encoding::Narrow };
-        let (encoding, mark_length) = marked(&start).unwrap_or((fallback, 0));
-        start.drain(..mark_length);
-
-        // A terminal reports the end of the input only once, so it must not be read again.
-        let input: Box<dyn BufRead + 'a> = if start.is_empty() && mark_length == 0 {
-            Box::new(io::empty())
-        } else {
-            // Put the sampled bytes back in front of the input.
-            Box::new(Cursor::new(start).chain(input))
-        };
-        let input: Box<dyn BufRead + 'a> = match encoding {
-            Encoding::Narrow => input,
-            Encoding::Utf16 { big_endian } => Box::new(BufReader::new(Utf16::new(input, big_endian))),
-            Encoding::Utf32 => return Err(io::Error::new(io::ErrorKind::InvalidData, TextError::Utf32)),
-        };
-
-        let is_converted = encoding != Encoding::Narrow;
-        let looks_like_utf16 = guessed != Encoding::Narrow;
-        Ok(Lines { input, content, limit, is_converted, looks_like_utf16, is_after_cr: false, is_in_long_line: false })
-    }
-
-    /// True if the input is UTF-16 and the lines are converted.
-    pub fn is_converted(&self) -> bool {
-        self.is_converted
-    }
-
-    /// True if the input looks like UTF-16 but keeps its bytes, because it has no byte-order mark.
-    pub fn is_unconverted_utf16(&self) -> bool {
-        self.looks_like_utf16 && !self.is_converted
-    }
-
-    /// The unread input after its conversion, for a format that is not made of lines.
-    pub fn into_inner(self) -> Box<dyn BufRead + 'a> {
-        self.input
+    /// `limit` is the maximum length of a line in bytes.
+    pub fn new(input: impl BufRead + 'a, content: Content, limit: usize) -> Lines<'a> {
+        Lines { input: Box::new(input), content, limit, is_after_cr: false, is_in_long_line: false }
     }
 
     /// The next line, or `None` at the end of the input.
@@ -148,40 +105,22 @@ impl<'a> Lines<'a> {
     }
 }
 
-/// The first bytes that are available. It waits for more only while they are an incomplete byte-order mark.
-fn read_start(input: &mut impl BufRead) -> io::Result<Vec<u8>> {
-    let mut start = Vec::new();
-    // Every mark starts with the empty text, so the loop reads at least once.
-    while MARKS.iter().any(|(mark, _)| mark.len() > start.len() && mark.starts_with(&start)) {
-        let buffer = input.fill_buf()?;
-        let length = buffer.len().min(SAMPLE_BYTES);
-        start.extend_from_slice(&buffer[..length]);
-        input.consume(length);
-        if length == 0 {
-            break;
-        }
-    }
-    Ok(start)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::tests::utf16;
+    use std::io::BufReader;
+
     use super::*;
 
     /// The lines, with `!` for one that is too long. The input arrives byte by byte, as it may from a pipe.
     fn read(bytes: &[u8], content: Content) -> Vec<Vec<u8>> {
-        let mut lines = Lines::new(BufReader::with_capacity(1, bytes), content, 5).unwrap();
+        let mut lines = Lines::new(BufReader::with_capacity(1, bytes), content, 5);
         std::iter::from_fn(|| lines.next_line().unwrap_or_else(|_| Some(b"!".to_vec()))).collect()
     }
 
     #[test]
-    fn marks_and_line_ends_are_not_part_of_a_line() {
-        let text = "\u{feff}😀\r\n\r\nb\nc".to_owned();
-        for file in [text.clone().into_bytes(), utf16(&text, true), utf16(&text, false)] {
-            for content in [Content::Text, Content::Bytes] {
-                assert_eq!(read(&file, content), ["😀", "", "b", "c"].map(str::as_bytes), "{file:x?}");
-            }
+    fn line_ends_are_not_part_of_a_line() {
+        for content in [Content::Text, Content::Bytes] {
+            assert_eq!(read("😀\r\n\r\nb\nc".as_bytes(), content), ["😀", "", "b", "c"].map(str::as_bytes));
         }
     }
 
@@ -189,10 +128,6 @@ mod tests {
     fn binary_lines_keep_their_bytes() {
         assert_eq!(read(b"\xffa\rb\n\0\xe9\n", Content::Bytes), [&b"\xffa\rb"[..], b"\0\xe9"]);
         assert_eq!(read(b"a\rb\r", Content::Text), [b"a", b"b"]);
-        let unmarked = utf16("ab", false);
-        let mut lines = Lines::new(&unmarked[..], Content::Bytes, 5).unwrap();
-        assert!(lines.is_unconverted_utf16());
-        assert_eq!(lines.next_line().unwrap().as_ref(), Some(&unmarked));
     }
 
     #[test]
@@ -205,7 +140,7 @@ mod tests {
         for content in [Content::Text, Content::Bytes] {
             let lines = read(b"12345\r\n123456\n123456789012\nlast", content);
             assert_eq!(lines, ["12345", "!", "!", "last"].map(str::as_bytes));
-            let mut endless = Lines::new(BufReader::new(io::repeat(b'x')), content, 1_000).unwrap();
+            let mut endless = Lines::new(BufReader::new(io::repeat(b'x')), content, 1_000);
             assert!(matches!(endless.next_line(), Err(LineError::TooLong(1_000))));
         }
     }

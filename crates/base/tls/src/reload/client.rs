@@ -138,8 +138,8 @@ impl Source {
 }
 
 fn read_text(files: &Files, key: &str, location: &str) -> Result<String, String> {
-    let decode = |bytes: Vec<u8>| config::text::decode(&bytes).map(String::from).map_err(|error| error.to_string());
-    files.read(location).and_then(decode).map_err(|error| format!("`{key}` {}: {error}", shown_location(location)))
+    let decode = |bytes: Vec<u8>| config::text::decode_pem(&bytes).into_owned();
+    files.read(location).map(decode).map_err(|error| format!("`{key}` {}: {error}", shown_location(location)))
 }
 
 /// The key store and the trust store of all clients with the same keys.

@@ -65,9 +65,6 @@ pub enum StoreError {
     /// The store is corrupt, or is not of the configured type.
     #[error("it cannot be read as {0}")]
     Malformed(&'static str),
-    /// Its text encoding cannot be read.
-    #[error(transparent)]
-    Encoding(config::text::TextError),
     /// The password is wrong, or the store is corrupt.
     #[error("the password is wrong, or the store is corrupt")]
     Password,

@@ -26,8 +26,7 @@ struct Open<'a> {
 /// The blocks whose label ends with `wanted`, with the markers and the Base64 on a line each. Other text is dropped.
 /// For example, `PRIVATE KEY` also selects `RSA PRIVATE KEY`.
 pub(crate) fn normalized(bytes: &[u8], wanted: &str) -> Result<String, StoreError> {
-    // This removes a byte-order mark, converts UTF-16, and reads a line that is not UTF-8 as Latin-1.
-    let text = config::text::decode(bytes).map_err(StoreError::Encoding)?;
+    let text = config::text::decode_pem(bytes);
     let mut blocks = String::new();
     let mut open: Option<Open<'_>> = None;
     let mut line_start = 0;

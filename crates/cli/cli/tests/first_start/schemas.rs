@@ -132,7 +132,7 @@ fn records_are_encoded_and_decoded_and_bad_ones_are_reported() {
     shop.write("key.proto", "syntax = 'proto3'; message Other {} message Key { string name = 1; }");
     let first = "produce t --schema order.avsc --key-schema key.proto --key-message Key --key-separator |";
     shop.run(0, first, "{\"name\":\"k\"}|{\"id\":1}\n");
-    shop.run(0, "produce t", "\0\0\0\0\x63\x02\n\0\0\0\0\x02\x02\x02\nplain\n");
+    shop.run(0, "produce t --raw", "\0\0\0\0\x63\x02\n\0\0\0\0\x02\x02\x02\nplain\n");
     let (_, error) = shop.run(1, "produce t --subject t-value", "{\"id\":2}\n{\"id\":\"x\"}\n");
     assert!(error.contains("line 2") && error.contains("at id"), "{error}");
 
@@ -159,7 +159,7 @@ fn a_copy_through_json_lines_is_exact_or_rejected() {
     shop.run(0, copy, &shop.ok("consume t --json"));
     assert_eq!(shop.ok("consume copy --json --raw").replace("\"copy\"", "\"t\""), shop.ok("consume t --json --raw"));
 
-    shop.run(0, "produce corrupt", "\0\0\0\0\x01\x08\n");
+    shop.run(0, "produce corrupt --raw", "\0\0\0\0\x01\x08\n");
     assert!(shop.run(1, copy, &shop.ok("consume corrupt --json")).1.contains("was not decoded"));
     assert!(shop.run(0, copy, r#"{"value":"a","value_schema_id":7}"#).1.contains("schema id 7"));
 

@@ -1,4 +1,4 @@
-//! Files as people save them: with byte-order marks, in UTF-16 or Latin-1, from spreadsheets, or far too large.
+//! Files as people save them: with byte-order marks, in UTF-16 or a code page, from spreadsheets, or far too large.
 
 use testkit::TestBroker;
 
@@ -32,6 +32,8 @@ async fn client_files_of_java_and_librdkafka_are_read() {
     let module =
         "org.apache.kafka.common.security.plain.PlainLoginModule required username=admin password=\"${my.password}\"";
     user.write("jaas", [b"// f\xfcr Admin\r", format!("KafkaClient {{ {module}; }};").as_bytes()].concat());
+    list("-Djava.security.auth.login.config=jaas").failed_with("line 1: the file is not valid UTF-8");
+    user.write("jaas", format!("// für Admin\rKafkaClient {{ {module}; }};"));
     list("-Dmy.password=admin-secret -Djava.security.auth.login.config=jaas").succeeded();
     list("-Djava.security.auth.login.config=jaas")
         .failed_with("the option password uses a ${property} that is not set");
@@ -69,15 +71,33 @@ async fn record_files_give_the_records_that_an_editor_shows() {
         user.run(&format!("produce orders records --partition 0 {flags}"))
     };
     assert_eq!(produce("\u{feff}k:a\r\n".as_bytes(), "--key-separator :").succeeded().err, "");
-    assert!(produce(&utf16("k:é\r\n"), "--key-separator :").succeeded().err.contains("UTF-16"));
+    assert_eq!(produce(&utf16("k:é\r\n"), "--key-separator :").succeeded().err, "");
     produce("\u{feff}w".as_bytes(), "--whole-files").succeeded();
     produce(b"{\"value\":\"b\"}\n\n \r\n{\"value\":\"c\"}\n\n", "--json-lines").succeeded();
-    assert!(produce(b"{\"value\":\"\xfc\"}", "--json-lines").succeeded().err.contains("Latin-1"));
+    produce(b"{\"value\":\"\xfc\"}", "--json-lines --encoding latin1").succeeded();
     produce(b"\n{\"timestamp_ms\":-5}", "--json-lines").failed_with("line 2: timestamp_ms is -5");
     let moved = b"{\"value\":\"d\",\"partition\":7}";
     produce(moved, "--json-lines").failed_with("its partitions are 0 to 1");
     produce(moved, "--json-lines --ignore-partitions").succeeded();
     assert_eq!(user.run("consume orders --format %k=%s,").succeeded().out, "k=a,k=é,=\u{feff}w,=b,=c,=ü,=d,");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_that_is_not_utf_8_text_needs_a_flag_and_sends_nothing() {
+    let user = User::with_orders(&[]).await;
+    user.write("czech", b"\"city\"\n\"Plze\xf2\"\n");
+    for flag in ["", " --csv", " --json-values", " --json-lines"] {
+        let outcome = user.run(&format!("produce orders czech{flag}"));
+        outcome.failed_with("line 2: the input is not valid UTF-8").failed_with("--encoding");
+    }
+    user.write("binary", b"PAR1\n\x15\0\x15\n");
+    user.run("produce orders binary").failed_with("line 2: the input has a NUL").failed_with("--whole-files");
+    user.write("rows.gz", b"\x1f\x8b\x08\0\n\x03");
+    user.run("produce orders rows.gz --csv --encoding latin1").failed_with("decompress");
+
+    user.run("produce orders -p 0 czech --csv --encoding windows-1250").succeeded();
+    user.run("produce orders -p 0 binary --raw").succeeded();
+    assert_eq!(user.run("consume orders").succeeded().out, "{\"city\":\"Plzeň\"}\nPAR1\n\x15\0\x15\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -129,14 +129,9 @@ async fn generated_records_come_back_equal_from_each_export() {
             ("--fields key,timestamp,value".to_owned(), "--json-lines".to_owned()),
         ];
         for (number, (export, import)) in forms.iter().enumerate() {
-            // A file gets apostrophes before formulas, and a pipe does not.
-            let mut command = user.command(&format!("consume {source} {export}"));
-            if (seed + number as u64).is_multiple_of(2) {
-                user.write("export", Outcome::of(command).succeeded().out);
-            } else {
-                command.stdout(std::fs::File::create(user.path("export")).unwrap());
-                Outcome::of(command).succeeded();
-            }
+            let is_escaped = export.contains("--csv") && !(seed + number as u64).is_multiple_of(2);
+            let flag = if is_escaped { " --spreadsheet" } else { "" };
+            user.write("export", user.run(&format!("consume {source} {export}{flag}")).succeeded().out);
             let copy = format!("copy-{seed}-{number}");
             user.run(&format!("produce {copy} export -p 0 {import}")).succeeded();
             let copied = records(&user, &copy);
@@ -157,12 +152,13 @@ async fn a_column_is_the_key_or_the_time_and_options_name_the_notation() {
         user.run("consume orders --format %k|%d|%s").succeeded().out,
         r#"7|2026-01-31T00:00:00.000Z|{"id":"7","city":"Plzeň","note":null}"#
     );
-    let unused = user.run("produce orders --csv cities --dry-run --decimal-comma --date-format %d").succeeded().err;
+    let cities = "produce orders --csv cities --encoding cp1250";
+    let unused = user.run(&format!("{cities} --dry-run --decimal-comma --date-format %d")).succeeded().err;
     assert!(unused.contains("--decimal-comma has no effect") && unused.contains("--date-format has no"), "{unused}");
     piped(&user, "produce orders --csv --timestamp-column at", "id,at\n1,NA\n").succeeded();
     let keyed = piped(&user, "produce orders --csv --key-column key", "key,n\nNA,1\n").succeeded();
     assert!(keyed.err.contains("column key: NA is sent as text"), "{keyed:?}");
-    user.run("produce orders --csv cities --key-column name").failed_with("the header has no column 'name'");
+    user.run(&format!("{cities} --key-column name")).failed_with("the header has no column 'name'");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -172,7 +168,9 @@ async fn an_export_has_the_members_of_all_records_and_warns_of_what_misleads() {
     user.run("produce orders values -p 0").succeeded();
     let export = user.run("consume orders --csv --fields value.*").succeeded();
     assert_eq!(export.out, "\"zip\",\"phone\",\"total\"\n\"00501\",,\n,\"+420 601\",2\n");
-    assert!(export.err.contains("zip has values such as '00501'") && export.err.contains("phone has"), "{export:?}");
+    assert_eq!(export.err, "");
+    let warnings = user.run("consume orders --csv --fields value.* --spreadsheet").succeeded().err;
+    assert!(warnings.contains("zip has values such as '00501'") && warnings.contains("phone has"), "{warnings}");
     assert!(piped(&user, "produce copy --csv", &export.out).succeeded().err.contains("numbers are sent as text"));
     assert!(user.run("consume orders --csv --fields value.zip").succeeded().err.contains("has null"));
     assert!(user.run("consume orders --fields value.totl").succeeded().err.contains("did you mean value.total?"));

@@ -46,11 +46,19 @@ async fn fields_are_printed_as_json_as_csv_and_in_the_long_form() {
 
     let csv = user.run("consume orders --csv --fields offset,value.total,value.note -n 3").succeeded();
     assert_eq!(csv.out, "\"offset\",\"value.total\",\"value.note\"\n0,\"120.50\",\"=1+1\"\n1,\"7\",\n2,,\n");
-    assert!(csv.err.contains("formula"), "{csv:?}");
-    let mut to_file = user.command("consume orders --csv --fields value.note -n 1");
-    to_file.stdout(std::fs::File::create(user.path("export")).unwrap());
-    assert!(Outcome::of(to_file).succeeded().err.contains("apostrophe"));
-    assert_eq!(std::fs::read_to_string(user.path("export")).unwrap(), "\u{feff}\"value.note\"\n\"'=1+1\"\n");
+    assert_eq!(csv.err, "");
+    let exported = |line: &str| {
+        let mut to_file = user.command(line);
+        to_file.stdout(std::fs::File::create(user.path("export")).unwrap());
+        assert_eq!(Outcome::of(to_file).succeeded().err, "");
+        std::fs::read_to_string(user.path("export")).unwrap()
+    };
+    user.write("query", "SELECT '=1+1' AS note");
+    for line in ["consume orders --csv --fields value.note -n 1", "sql -f query --csv"] {
+        let header = if line.starts_with("sql") { "\"note\"" } else { "\"value.note\"" };
+        assert_eq!(exported(line), format!("{header}\n\"=1+1\"\n"));
+        assert_eq!(exported(&format!("{line} --spreadsheet")), format!("\u{feff}{header}\n\"'=1+1\"\n"));
+    }
 
     let long = user.run("consume orders --long --key ann").succeeded().out;
     let lines: Vec<_> = long.lines().map(|line| line.strip_prefix("2026-01-31T12:00:00.000Z  orders-0@")).collect();
@@ -79,15 +87,17 @@ async fn csv_and_indented_json_become_records_and_are_warned_of_as_lines() {
     user.write("excel.csv", b"id;city\r\n8;\"K\xf6ln; Deutz\"\r\n;\r\n");
     user.write("order.json", "{\n  \"id\": 9\n}\n");
     user.write("keyed", "a:1\rb:2\r");
-    user.run("produce orders -p 0 --csv unicode.csv excel.csv").succeeded();
+    user.run("produce orders -p 0 --csv unicode.csv excel.csv --encoding cp1252").succeeded();
     user.run("produce orders -p 0 --json-values order.json").succeeded();
     user.run("produce orders -p 0 --key-separator : keyed").succeeded();
     let expected = [r#"{"id":"007","city":"Plzeň"}"#, r#"{"id":"8","city":"Köln; Deutz"}"#, r#"{"id":9}"#, "1", "2"];
     assert_eq!(user.run("consume orders").succeeded().out.lines().collect::<Vec<_>>(), expected);
 
     assert!(user.run("produce orders order.json").succeeded().err.contains("--json-values"));
-    assert!(user.run("produce orders excel.csv").succeeded().err.contains("--csv"));
-    assert!(user.run("produce orders excel.csv --csv --key id").succeeded().err.contains("not a column"));
+    assert!(user.run("produce orders excel.csv --encoding cp1252").succeeded().err.contains("--csv"));
+    assert!(
+        user.run("produce orders excel.csv --csv --key id --encoding cp1252").succeeded().err.contains("not a column")
+    );
     for flag in ["--csv", "--json-values"] {
         user.run(&format!("produce orders /dev/zero {flag}")).failed_with("line 1: ");
     }
@@ -104,6 +114,25 @@ async fn a_group_commits_nothing_for_a_reader_that_has_left() {
     assert_eq!(user.run("consume orders --group billing").succeeded().out.lines().count(), 5);
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_commits_exactly_the_records_that_the_reader_of_a_pipe_has_taken() {
+    use std::io::BufRead;
+
+    let user = User::with_orders(&[]).await;
+    user.run("configs alter --group workers --set share.auto.offset.reset=earliest").succeeded();
+    user.write("numbers", (0..100).map(|number| format!("{number}\n")).collect::<String>());
+    user.run("produce orders numbers -p 0").succeeded();
+    for group in ["--group billing", "--group workers --share"] {
+        let (reader, writer) = std::io::pipe().unwrap();
+        let mut child = user.command(&format!("consume orders {group} --count 100")).stdout(writer).spawn().unwrap();
+        // Like `head`, this reader discards what it has read ahead.
+        assert_eq!(std::io::BufReader::new(reader).lines().take(23).count(), 23);
+        assert!(child.wait().unwrap().success());
+        assert_eq!(user.run(&format!("consume orders {group} --count 1")).succeeded().out, "23\n", "{group}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_newest_records_and_the_state_cover_all_partitions() {
     let user = User::with_orders(&[]).await;
@@ -118,6 +147,10 @@ async fn the_newest_records_and_the_state_cover_all_partitions() {
     assert_eq!(printed("--sort -n 4"), "ann=1,bob=2,cid=3,ann=4,");
     assert_eq!(printed("--current"), "ann=4,cid=3,");
     assert_eq!(printed("--current --filter value<4"), "cid=3,");
+
+    user.run("topics delete-records orders:1=2").succeeded();
+    user.run("consume orders --current").failed_with("add --from earliest");
+    assert_eq!(printed("--current --from earliest"), "ann=4,");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -130,6 +163,9 @@ async fn a_lookup_tests_each_time_and_compares_numbers_as_numbers() {
     let offsets = |flags: &str| user.run(&format!("consume orders --format %o, {flags}")).succeeded();
     assert_eq!(offsets("--from 2005-01-01 --to 2006-01-01").out, "0,3,");
     assert_eq!(offsets("--to earliest").out, "");
+    let plain = user.run("consume orders --from 2005-01-01 --to 2006-01-01").succeeded();
+    assert_eq!(plain.out, "{\"price\":294.15}\n{\"price\":null}\n");
+    assert_eq!(user.run("consume orders --to 2006-01-01 --group billing").code, 2);
     assert_eq!(offsets("--filter value.price<'30'").out, "1,");
     assert_eq!(offsets("--filter value.price>100").out, "0,2,");
     assert!(offsets("--filter value.other==null").err.contains("`not FIELD exists`"));

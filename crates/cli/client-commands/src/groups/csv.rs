@@ -33,7 +33,6 @@ pub(crate) struct Row {
 
 /// Parses the rows of a file. The first invalid row fails the whole file, with its line number and its start.
 pub(crate) fn offsets(bytes: &[u8]) -> Result<Vec<Row>, String> {
-    // A line that is not UTF-8 is read as Latin-1.
     let text = decode(bytes).map_err(|error| error.to_string())?;
     let mut reader = Reader::new(&text);
     let mut rows = Vec::new();

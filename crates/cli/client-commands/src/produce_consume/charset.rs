@@ -1,100 +1,115 @@
-//! `produce --encoding`: files in a code page with one byte for each character.
+//! Turns the input of `produce` into UTF-8, and rejects what is not text.
+//!
+//! The input is UTF-8, unless its byte-order mark or `--encoding` says otherwise. No encoding is guessed.
 
-use std::io::{self, BufRead, Read};
-use std::sync::LazyLock;
+use std::io::{self, BufRead, Cursor, Read};
 
-/// The names of each code page, and the characters of its bytes from 0x80 on. `~` and the end of the text stand for the
-/// characters of Latin-1.
-#[rustfmt::skip]
-const CODE_PAGES: [([&str; 2], &str); 8] = [
-    (["windows-1252", "cp1252"], "€~‚ƒ„…†‡ˆ‰Š‹Œ~Ž~~‘’“”•–—˜™š›œ~žŸ"),
-    (["windows-1250", "cp1250"], "€~‚~„…†‡~‰Š‹ŚŤŽŹ~‘’“”•–—~™š›śťžź~ˇ˘Ł~Ą~~~~Ş~~~~Ż~~˛ł~~~~~ąş~Ľ˝ľż\
-     Ŕ~~Ă~ĹĆ~Č~Ę~Ě~~ĎĐŃŇ~~Ő~~ŘŮ~Ű~~Ţ~ŕ~~ă~ĺć~č~ę~ě~~ďđńň~~ő~~řů~ű~~ţ˙"),
-    (["windows-1251", "cp1251"], "ЂЃ‚ѓ„…†‡€‰Љ‹ЊЌЋЏђ‘’“”•–—~™љ›њќћџ~ЎўЈ~Ґ~~Ё~Є~~~~Ї~~Ііґ~~~ё№є~јЅѕї\
-     АБВГДЕЖЗИЙКЛМНОПРСТУФХЦЧШЩЪЫЬЭЮЯабвгдежзийклмнопрстуфхцчшщъыьэюя"),
-    (["iso-8859-1", "latin1"], ""),
-    (["iso-8859-2", "latin2"], "~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~Ą˘Ł~ĽŚ~~ŠŞŤŹ~ŽŻ~ą˛ł~ľśˇ~šşťź˝žż\
-     Ŕ~~Ă~ĹĆ~Č~Ę~Ě~~ĎĐŃŇ~~Ő~~ŘŮ~Ű~~Ţ~ŕ~~ă~ĺć~č~ę~ě~~ďđńň~~ő~~řů~ű~~ţ˙"),
-    (["iso-8859-15", "latin9"], "~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~€~Š~š~~~~~~~~~~~Ž~~~ž~~~ŒœŸ"),
-    (["macintosh", "macroman"], "ÄÅÇÉÑÖÜáàâäãåçéèêëíìîïñóòôöõúùûü†°~~§•¶ß®~™´¨≠ÆØ∞~≤≥¥~∂∑∏π∫ªºΩæø\
-     ¿¡¬√ƒ≈∆«»…\u{a0}ÀÃÕŒœ–—“”‘’÷◊ÿŸ⁄€‹›ﬁﬂ‡·‚„‰ÂÊÁËÈÍÎÏÌÓÔ\u{f8ff}ÒÚÛÙıˆ˜¯˘˙˚¸˝˛ˇ"),
-    (["ibm850", "cp850"], "ÇüéâäàåçêëèïîìÄÅÉæÆôöòûùÿÖÜø£Ø×ƒáíóúñÑªº¿®¬½¼¡«»░▒▓│┤ÁÂÀ©╣║╗╝¢¥┐\
-     └┴┬├─┼ãÃ╚╔╩╦╠═╬¤ðÐÊËÈıÍÎÏ┘┌█▄¦Ì▀ÓßÔÒõÕµþÞÚÛÙýÝ¯´\u{ad}±‗¾¶§÷¸°¨·¹³²■\u{a0}"),
-];
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) enum Charset {
-    /// UTF-8, or else Windows-1252 with a warning.
-    #[default]
-    Unknown,
-    Utf8,
-    CodePage(&'static str),
+use super::lines::invalid;
+
+/// The value of `--encoding`.
+pub(super) type Charset = &'static Encoding;
+
+/// Parses a name from the WHATWG Encoding Standard, also with a further hyphen, as in `latin-1`.
+pub(super) fn parse(name: &str) -> Result<Charset, &'static str> {
+    let named = |name: &str| Encoding::for_label_no_replacement(name.as_bytes());
+    named(name).or_else(|| named(&name.replace(['-', '_'], ""))).ok_or(
+        "expected a name such as utf-16le, windows-1250, iso-8859-15, macintosh or shift_jis; `iconv -t UTF-8` converts \
+         other encodings",
+    )
 }
 
-impl Charset {
-    pub(super) fn parse(name: &str) -> Result<Charset, String> {
-        let is_meant = |known: &str| known.replace('-', "") == name.to_lowercase().replace(['-', '_'], "");
-        if is_meant("utf-8") {
-            return Ok(Charset::Utf8);
-        }
-        let page = CODE_PAGES.iter().find(|(names, _)| names.iter().any(|name| is_meant(name)));
-        page.map(|(_, characters)| Charset::CodePage(characters)).ok_or_else(|| {
-            let names = CODE_PAGES.map(|(names, _)| names[0]).join(", ");
-            format!("expected utf-8, {names}; UTF-16 needs no flag, and `iconv -t UTF-8` converts other encodings")
-        })
+/// The input without its byte-order mark, converted to UTF-8 if the mark or `named` names another encoding. Other input
+/// keeps its bytes, which [`text`] validates.
+pub(super) fn converted<'a>(
+    mut input: Box<dyn BufRead + 'a>,
+    named: Option<Charset>,
+) -> io::Result<Box<dyn BufRead + 'a>> {
+    let (encoding, mark_length) = Encoding::for_bom(input.fill_buf()?).unwrap_or((named.unwrap_or(UTF_8), 0));
+    input.consume(mark_length);
+    if encoding == UTF_8 {
+        return Ok(input);
     }
+    let decoder = encoding.new_decoder_without_bom_handling();
+    let converted = Converted { input, decoder, unread: Cursor::default(), line: 1, state: State::Open };
+    Ok(Box::new(io::BufReader::new(converted)))
+}
 
-    /// The input in UTF-8.
-    pub(super) fn converted<'a>(self, input: Box<dyn BufRead + 'a>) -> Box<dyn BufRead + 'a> {
-        let Charset::CodePage(characters) = self else { return input };
-        Box::new(io::BufReader::new(Converted { input, table: table(characters), unread: io::Cursor::default() }))
-    }
-
-    /// Decodes a line of the input that `converted` has returned, so a named code page is UTF-8 already. Other bytes
-    /// are read as Windows-1252, with a call of `warn`, but only if the user has named no encoding.
-    pub(super) fn text(self, bytes: Vec<u8>, warn: &dyn Fn(&str)) -> Result<String, &'static str> {
-        String::from_utf8(bytes).or_else(|error| {
-            static WINDOWS_1252: LazyLock<[char; 256]> = LazyLock::new(|| table(CODE_PAGES[0].1));
-            let text = decode(&WINDOWS_1252, error.as_bytes());
-            // Windows-1252 leaves five bytes undefined, which decode to control characters. Text with one of them has
-            // another encoding.
-            if self != Charset::Unknown || text.contains(|letter| ('\u{80}'..='\u{9f}').contains(&letter)) {
-                return Err("the text is not UTF-8; save it as UTF-8, or name its encoding with --encoding");
-            }
-            warn("the text is not UTF-8; it is read as Windows-1252, which extends Latin-1. --encoding names another");
-            Ok(text)
-        })
+/// The text of the converted input from line `number` on. It fails for invalid UTF-8, and for a NUL character, which
+/// binary files have in every encoding.
+pub(super) fn text(number: u64, bytes: Vec<u8>) -> io::Result<String> {
+    match bytes.iter().position(|byte| *byte == 0) {
+        Some(index) => Err(not_text(number + line_feeds(&bytes[..index]), "has a NUL character")),
+        None => text_with_nul(number, bytes),
     }
 }
 
-/// The character of each byte: that of Latin-1, unless `characters` from `CODE_PAGES` names another.
-fn table(characters: &str) -> [char; 256] {
-    let mut table = std::array::from_fn(|byte| char::from(byte as u8));
-    for (entry, character) in table[0x80..].iter_mut().zip(characters.chars()).filter(|(_, letter)| *letter != '~') {
-        *entry = character;
-    }
-    table
+/// Like [`text`], but NUL is a character like any other.
+pub(super) fn text_with_nul(number: u64, bytes: Vec<u8>) -> io::Result<String> {
+    String::from_utf8(bytes).map_err(|error| {
+        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+        not_text(number + line_feeds(valid), "is not valid UTF-8")
+    })
 }
 
-fn decode(table: &[char; 256], bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| table[usize::from(*byte)]).collect()
+fn not_text(line: u64, fault: &str) -> io::Error {
+    let remedy = "If it is text, name its encoding with --encoding, such as windows-1250 or utf-16le. Otherwise \
+         decompress it or convert it to CSV or JSON, send it as one record with --whole-files, or cut its bytes into \
+         lines with --raw";
+    invalid(line, format!("the input {fault}. {remedy}"))
 }
 
-/// A reader that converts a code page to UTF-8.
+fn line_feeds(bytes: &[u8]) -> u64 {
+    bytes.iter().filter(|byte| **byte == b'\n').count() as u64
+}
+
+#[derive(PartialEq)]
+enum State {
+    Open,
+    /// Invalid bytes follow the unread text.
+    Malformed,
+    /// A terminal reports its end only once.
+    Ended,
+}
+
+/// A reader that converts its input to UTF-8. It waits for no more input than the next character needs.
 struct Converted<'a> {
     input: Box<dyn BufRead + 'a>,
-    table: [char; 256],
-    /// The converted text that has not been read yet.
-    unread: io::Cursor<String>,
+    decoder: Decoder,
+    unread: Cursor<String>,
+    /// The number of the line in which the converted text ends.
+    line: u64,
+    state: State,
+}
+
+impl Converted<'_> {
+    fn convert_more(&mut self) -> io::Result<()> {
+        if self.state == State::Malformed {
+            return Err(not_text(self.line, &format!("is not valid {}", self.decoder.encoding().name())));
+        }
+        let bytes = self.input.fill_buf()?;
+        let is_last = bytes.is_empty();
+        let capacity = self.decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+        let mut text = String::with_capacity(capacity.ok_or(io::ErrorKind::OutOfMemory)?);
+        let (result, length) = self.decoder.decode_to_string_without_replacement(bytes, &mut text, is_last);
+        self.input.consume(length);
+
+        self.state = match result {
+            DecoderResult::Malformed(..) => State::Malformed,
+            DecoderResult::InputEmpty if is_last => State::Ended,
+            DecoderResult::InputEmpty | DecoderResult::OutputFull => State::Open,
+        };
+        self.line += line_feeds(text.as_bytes());
+        self.unread = Cursor::new(text);
+        Ok(())
+    }
 }
 
 impl Read for Converted<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.unread.fill_buf()?.is_empty() {
-            let bytes = self.input.fill_buf()?;
-            let length = bytes.len();
-            self.unread = io::Cursor::new(decode(&self.table, bytes));
-            self.input.consume(length);
+        while self.unread.fill_buf()?.is_empty() && self.state != State::Ended {
+            self.convert_more()?;
         }
         self.unread.read(buffer)
     }
@@ -104,19 +119,43 @@ impl Read for Converted<'_> {
 mod tests {
     use super::*;
 
+    /// The input arrives in pieces of three bytes, which split its characters.
+    fn read(name: Option<&str>, bytes: &[u8]) -> Result<String, String> {
+        let mut all = Vec::new();
+        let input = Box::new(io::BufReader::with_capacity(3, bytes));
+        converted(input, name.map(|name| parse(name).unwrap()))
+            .and_then(|mut input| input.read_to_end(&mut all))
+            .and_then(|_| text(1, all))
+            .map_err(|error| error.to_string())
+    }
+
     #[test]
-    fn a_named_code_page_is_converted_and_an_unknown_one_is_windows_1252() {
+    fn a_mark_or_else_the_flag_names_the_encoding() {
         for (name, bytes, expected) in [
-            ("CP1250", &b"Plze\xf2 \x9e"[..], "Plzeň ž"),
-            ("latin-2", b"Plze\xf2 \xbe", "Plzeň ž"),
-            ("windows-1251", b"\xff", "я"),
-            ("latin1", b"\xc3\xa9", "Ã©"),
+            (Some("CP1250"), &b"Plze\xf2 \x9e"[..], "Plzeň ž"),
+            (Some("latin-2"), b"Plze\xf2 \xbe", "Plzeň ž"),
+            (Some("windows-1251"), b"\xff", "я"),
+            (Some("latin1"), b"\xc3\xa9", "Ã©"),
+            (Some("shift_jis"), b"\x93\xfa\x96\x7b", "日本"),
+            (Some("utf-16be"), b"\0a\xd8\x3d\xde\0", "a😀"),
+            (Some("windows-1250"), b"\xef\xbb\xbf\xc3\xa9", "é"),
+            (None, b"\xff\xfea\0\xe9\0", "aé"),
         ] {
-            let input = Charset::parse(name).unwrap().converted(Box::new(bytes));
-            assert_eq!(io::read_to_string(input).unwrap(), expected);
+            assert_eq!(read(name, bytes).as_deref(), Ok(expected));
         }
-        let text = |charset: Charset, bytes: &[u8]| charset.text(bytes.to_vec(), &|_| {});
-        assert_eq!(text(Charset::Unknown, b"Chef\x92s caf\xe9, 5 \x80").as_deref(), Ok("Chef’s café, 5 €"));
-        assert!(text(Charset::Unknown, b"\x9d").is_err() && text(Charset::Utf8, b"\xe9").is_err());
+    }
+
+    #[test]
+    fn other_input_is_rejected_with_its_line_and_the_flag() {
+        for (name, bytes, expected) in [
+            (None, &b"a\nPlze\xf2\n"[..], "line 2: the input is not valid UTF-8"),
+            (None, b"a\0b\0", "line 1: the input has a NUL character"),
+            (None, b"\xff\xfea\0\n\0b", "line 2: the input is not valid UTF-16LE"),
+            (Some("shift_jis"), b"a\nb\n\x93\n", "line 3: the input is not valid Shift_JIS"),
+            (Some("latin1"), b"\x1f\x8b\x08\0", "line 1: the input has a NUL character"),
+        ] {
+            let error = read(name, bytes).unwrap_err();
+            assert!(error.starts_with(expected) && error.contains("--encoding"), "{error}");
+        }
     }
 }

@@ -18,7 +18,6 @@ use terminal::output::counted;
 use self::header::MAX_TITLE_LINES;
 use self::physical_lines::PhysicalLines;
 use super::cells::{Escape, Notation};
-use super::charset::Charset;
 use super::columns::{Columns, Mapping};
 use super::escapes;
 use super::line_format::Outgoing;
@@ -35,7 +34,7 @@ pub(super) struct CsvRows<'a> {
     notation: Notation,
     /// True if the header has a space after each delimiter, as in a file that was typed.
     trims: bool,
-    /// True for a file of `consume --csv`, which has apostrophes before formulas.
+    /// True for a file of `consume --csv --spreadsheet`, which has apostrophes before formulas.
     is_guarded: bool,
     /// True if every cell of the header is quoted, as in an export.
     has_quoted_header: bool,
@@ -62,12 +61,12 @@ impl<'a> CsvRows<'a> {
     /// and a value. `warn` prints a warning about a line.
     pub(super) fn open(
         input: Box<dyn BufRead + 'a>,
-        (charset, has_mark): (Charset, bool),
+        has_mark: bool,
         limit: usize,
         mut mapping: Mapping,
         warn: Warn<'a>,
     ) -> io::Result<CsvRows<'a>> {
-        let lines = PhysicalLines::new(input, limit, charset, warn);
+        let lines = PhysicalLines::new(input, limit, warn);
         let mut rows = CsvRows {
             lines,
             delimiter: ',',
@@ -98,8 +97,8 @@ impl<'a> CsvRows<'a> {
         let trims = false;
         let cells = split(&text, rows.delimiter, trims).map_err(|reason| invalid(line, reason))?;
         rows.has_quoted_header = cells.iter().all(|cell| cell.is_quoted);
-        // An export to a file starts with a byte-order mark and a fully quoted header, and ends its lines with LF
-        // alone.
+        // An export for a spreadsheet starts with a byte-order mark and a fully quoted header, and ends its lines with
+        // LF alone.
         rows.is_guarded = has_mark && line == 1 && rows.has_quoted_header && text.ends_with("\"\n");
         let mut cells = rows.unguarded(line, cells);
         rows.header_cells = cells.len();
@@ -110,8 +109,7 @@ impl<'a> CsvRows<'a> {
         rows.header_line = line;
 
         // A name keeps its surrounding spaces if the value's schema, `mapping.value`, declares it with them, or if the
-        // file may be an export. An export through a pipe has no byte-order mark, so only its quoted header identifies
-        // it.
+        // file may be an export. An exact export has no byte-order mark, so only its quoted header identifies it.
         let may_be_export = rows.is_guarded || (rows.has_quoted_header && mapping.value.is_none());
         let is_declared = |name: &str| mapping.value.as_ref().is_some_and(|table| table.declared(name).is_some());
         let is_exact = |name: &str| is_declared(name) || (may_be_export && !is_declared(name.trim()));
@@ -322,11 +320,14 @@ impl<'a> CsvRows<'a> {
             if exact.len() < cell.text.len() && !self.is_guarded {
                 (self.lines.warn)(
                     line,
-                    "an apostrophe before a formula is sent too; `consume --csv` adds it only in a file",
+                    "an apostrophe before a formula is sent too, because this is no unchanged export of --spreadsheet",
                 );
             } else if exact.len() < cell.text.len() {
                 cell.text = exact.into_owned().into();
-                (self.lines.warn)(line, "the apostrophes that `consume --csv` puts before formulas are removed");
+                (self.lines.warn)(
+                    line,
+                    "the apostrophes that `consume --spreadsheet` puts before formulas are removed",
+                );
             }
         }
         cells

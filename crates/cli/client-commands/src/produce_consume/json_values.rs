@@ -10,8 +10,8 @@ use config::text::excerpt;
 use data::json::Nesting;
 use serde_json::value::RawValue;
 
-use super::charset::Charset;
-use super::lines::{Warn, invalid};
+use super::charset;
+use super::lines::invalid;
 
 /// What may come next.
 #[derive(Clone, Copy, PartialEq)]
@@ -26,17 +26,15 @@ pub(super) struct JsonValues<'a> {
     input: Box<dyn BufRead + 'a>,
     /// The maximum size of a value in bytes. The caller derives it from the producer's `max.request.size`.
     limit: usize,
-    warn: Warn<'a>,
     state: State,
     line: u64,
     /// A terminal reports its end only once.
     has_ended: bool,
-    charset: Charset,
 }
 
 impl<'a> JsonValues<'a> {
-    pub(super) fn new(input: Box<dyn BufRead + 'a>, charset: Charset, limit: usize, warn: Warn<'a>) -> JsonValues<'a> {
-        JsonValues { input, limit, warn, state: State::Outside, line: 1, has_ended: false, charset }
+    pub(super) fn new(input: Box<dyn BufRead + 'a>, limit: usize) -> JsonValues<'a> {
+        JsonValues { input, limit, state: State::Outside, line: 1, has_ended: false }
     }
 
     /// The next value, with the number of its first line.
@@ -90,9 +88,7 @@ impl<'a> JsonValues<'a> {
         }
         self.line += bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
 
-        // Bytes that are not UTF-8 are read as Windows-1252 with a warning, unless `--encoding` was given.
-        let text = self.charset.text(bytes, &|message| (self.warn)(first_line, message));
-        let text = text.map_err(|reason| invalid(first_line, reason))?;
+        let text = charset::text(first_line, bytes)?;
         if let Err(error) = serde_json::from_str::<&RawValue>(&text) {
             let message = error.to_string();
             // The parser counts lines from the start of the value, so its position is replaced by the line in the file.
@@ -174,7 +170,7 @@ mod tests {
     /// The values, and the error that ended them. The input arrives in pieces of `capacity` bytes.
     fn read(text: &[u8], capacity: usize) -> (Vec<String>, Option<String>) {
         let input = Box::new(io::BufReader::with_capacity(capacity, text));
-        let mut values = JsonValues::new(input, Charset::Unknown, 10_000, &|_, _| {});
+        let mut values = JsonValues::new(input, 10_000);
         let mut all = Vec::new();
         loop {
             match values.next_value() {

@@ -11,7 +11,7 @@ use runtime::Disk;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use super::charset::Charset;
+use super::charset::{self, Charset};
 use super::columns::Mapping;
 use super::csv_rows::CsvRows;
 use super::json_values::JsonValues;
@@ -33,7 +33,7 @@ pub(super) const STANDARD_INPUT: &str = "standard input";
 
 /// How an input is split into records.
 pub(super) enum Framing {
-    /// `Content::Text` is JSON, whose lines may also end with a lone CR. `Content::Bytes` is sent as it is.
+    /// `Content::Text` is JSON, whose lines may also end with a lone CR. `Content::Bytes` is any text.
     Lines(Content),
     /// Lines with separators. They are text, so a file whose start has no line feed may end its lines with CR.
     SeparatedLines(Content),
@@ -127,7 +127,7 @@ pub fn read(
     blank_warning: Option<&'static str>,
     max_request_size: usize,
 ) -> io::Result<mpsc::Receiver<Result<Line, Unread>>> {
-    Reader { framing: Framing::Lines(content), charset: Charset::Unknown, blank_warning, max_request_size }
+    Reader { framing: Framing::Lines(content), charset: None, is_raw: true, blank_warning, max_request_size }
         .spawn(source)
 }
 
@@ -137,7 +137,9 @@ type Sink<'a> = &'a mut dyn FnMut(Result<Line, Unread>) -> bool;
 /// How inputs are read. A JSON value or a CSV row counts as one line, with the number of its first line.
 pub(super) struct Reader {
     pub(super) framing: Framing,
-    pub(super) charset: Charset,
+    pub(super) charset: Option<Charset>,
+    /// Whether lines that need not be JSON may be any bytes.
+    pub(super) is_raw: bool,
     /// The warning for the first blank line of JSON input, which is skipped.
     pub(super) blank_warning: Option<&'static str>,
     pub(super) max_request_size: usize,
@@ -280,35 +282,21 @@ impl Reader {
         }
 
         let has_mark = start.starts_with(record_filter::csv::BYTE_ORDER_MARK.as_bytes());
-        // These two are the byte-order marks of UTF-16.
-        let is_unicode = has_mark || start.starts_with(b"\xff\xfe") || start.starts_with(b"\xfe\xff");
-        if is_unicode && matches!(self.charset, Charset::CodePage(_)) {
-            return Err(io::Error::other("it has the byte-order mark of Unicode; omit --encoding"));
-        }
-        // `converted` decodes the code page of `--encoding`, and `Lines` decodes UTF-16 that has a byte-order mark.
-        let lines = Lines::new(self.charset.converted(input), line_ends, limit)?;
-
-        let warn = |line: u64, message: &str| warn_once(name, line, message);
-        if lines.is_converted() {
-            warn(1, "the text is UTF-16; the records are converted to UTF-8");
-        } else if lines.is_unconverted_utf16() {
-            warn(1, "the text looks like UTF-16 but has no byte-order mark; its bytes are sent unchanged");
-        }
+        let input = charset::converted(input, self.charset)?;
         match &self.framing {
-            Framing::Lines(_) | Framing::SeparatedLines(_) => self.read_lines(lines, (name, file), prompt, sink)?,
+            Framing::Lines(_) | Framing::SeparatedLines(_) => {
+                self.read_lines(Lines::new(input, line_ends, limit), (name, file), prompt, sink)?
+            }
             Framing::JsonValues => {
-                // JSON values and CSV rows can span lines, so their readers take the converted input from `into_inner`.
-                let mut values = JsonValues::new(lines.into_inner(), self.charset, limit, &warn);
+                let mut values = JsonValues::new(input, limit);
                 // This loop and that for CSV end with the input, or when the sink wants no more.
                 while values.next_value()?.is_some_and(|(number, text)| sink(Ok(Line::new(text.into(), number, file))))
                 {
                 }
             }
             Framing::Csv(mapping) => {
-                // `has_mark` helps to recognize a file that `consume --csv` has written. Such a file has apostrophes
-                // before spreadsheet formulas, which the reader removes.
-                let mut rows =
-                    CsvRows::open(lines.into_inner(), (self.charset, has_mark), limit, (**mapping).clone(), &warn)?;
+                let warn = |line: u64, message: &str| warn_once(name, line, message);
+                let mut rows = CsvRows::open(input, has_mark, limit, (**mapping).clone(), &warn)?;
                 while rows.next_row()?.is_some_and(|(number, row)| sink(Ok(Line::of_parsed(row, number, file)))) {}
             }
         }
@@ -335,12 +323,8 @@ impl Reader {
                     }
                     None
                 }
-                // Bytes that are not UTF-8 are read as Windows-1252 with a warning, unless `--encoding` was given.
-                Ok(Some(bytes)) if is_text => Some(Ok(match self.charset.text(bytes, &warn) {
-                    Ok(text) => Line::new(text.into_bytes(), number, file),
-                    Err(reason) => Line::of_parsed(Err(reason.to_owned()), number, file),
-                })),
                 Ok(Some(bytes)) => {
+                    let bytes = if self.is_raw && !is_text { bytes } else { charset::text(number, bytes)?.into() };
                     // The file may end its lines with CR alone. A NUL suggests binary data, in which a CR means
                     // nothing.
                     if number == 1 && bytes.contains(&b'\r') && !bytes.contains(&0) {

@@ -37,7 +37,7 @@ use self::records::Records;
 use self::resume::Resumption;
 use self::run::Run;
 use super::cells::{DUMPED_NULL, Escape};
-use super::charset::Charset;
+use super::charset::{self, Charset};
 use super::columns::{ColumnFlags, Mapping};
 use super::lines::{Framing, Reader, STANDARD_INPUT, Source};
 use super::positions::Positions;
@@ -99,9 +99,8 @@ pub struct Produce {
     /// Read CSV with a header. Each row is a JSON object whose values are text, or have the types of the schema.
     #[arg(long, conflicts_with_all = ["whole_files", "json_lines", "json_values", "key_separator", "header_separator"])]
     csv: bool,
-    /// The encoding of the text, such as windows-1250 or latin1 [default: UTF-8 or UTF-16, and for CSV and JSON
-    /// otherwise windows-1252].
-    #[arg(long, value_name = "NAME", value_parser = Charset::parse)]
+    /// The encoding of text without a byte-order mark, such as windows-1250 or utf-16le [default: utf-8].
+    #[arg(long, value_name = "NAME", value_parser = charset::parse)]
     encoding: Option<Charset>,
     /// Ignore the partitions in JSON lines, as when the topic has fewer partitions than their source.
     #[arg(long, requires = "json_lines")]
@@ -389,7 +388,7 @@ impl Produce {
     /// The reader that splits the input into records: CSV rows, JSON values or lines.
     fn reader(&self, encoding: &Encoding, max_request_size: usize) -> Reader {
         // Lines must be JSON if the value has a schema, or if a flag names a column. They are then read as `Text`,
-        // which also accepts CR as a line end and detects UTF-16 without a byte-order mark.
+        // which also accepts CR as a line end.
         let is_json = self.json_lines || encoding.encodes("value") || self.columns.names_columns();
         let content = if is_json { Content::Text } else { Content::Bytes };
         let framing = if self.csv {
@@ -404,7 +403,7 @@ impl Produce {
         // `consume` prints a tombstone as a blank line.
         let blank_warning = (!self.json_lines)
             .then_some("blank lines are skipped; to copy tombstones, use `consume --json` and `produce --json-lines`");
-        Reader { framing, charset: self.encoding.unwrap_or_default(), blank_warning, max_request_size }
+        Reader { framing, charset: self.encoding, is_raw: self.schemas.raw, blank_warning, max_request_size }
     }
 
     /// How columns or JSON members become the key, the timestamp and the value, with the types from the schemas.

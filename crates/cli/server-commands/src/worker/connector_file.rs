@@ -41,8 +41,11 @@ pub(super) fn read(file: &Path) -> Result<Value, Failure> {
 /// Parses the bytes as JSON if the file's extension or their first character says so, and otherwise as properties.
 /// The result has the form `{"name": …, "config": {…}}`, with a null name if the file has none.
 fn parse(file: &Path, bytes: &[u8]) -> Result<Value, Failure> {
+    let starts_as_object = |text: &str| input::without_comments(text).trim_start().starts_with('{');
+    // JSON that is not valid text must fail as JSON. It would pass as properties, which may be ISO 8859-1.
     let is_json = file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"))
-        || config::text::decode(bytes).is_ok_and(|text| input::without_comments(&text).trim_start().starts_with('{'));
+        || config::text::decode(bytes)
+            .map_or_else(|_| starts_as_object(&String::from_utf8_lossy(bytes)), |text| starts_as_object(&text));
     let document = if is_json {
         input::json(bytes).map_err(|why| Failure::new(why).about(file.display()))?
     } else {
@@ -80,7 +83,7 @@ mod tests {
             assert_eq!(parse(Path::new("-"), text.as_bytes()).unwrap(), expected);
         }
         assert_eq!(parse(Path::new("-"), b"// a\n{\"name\":\"a\", /* b */ \"topic\":\"t\"}\x1a").unwrap(), expected);
-        assert!(parse(Path::new("c.json"), b"{\"topic\":\"\x80\"}").is_err(), "a Windows code page is not guessed");
+        assert!(parse(Path::new("-"), b"{\"topic\":\"\xe9\"}").is_err(), "a Windows code page is not guessed");
         assert!(parse(Path::new("c.json"), b"[]").unwrap_err().to_string().starts_with("c.json: expected"));
     }
 }

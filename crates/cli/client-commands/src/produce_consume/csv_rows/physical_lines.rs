@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io::{self, BufRead};
 
-use crate::produce_consume::charset::Charset;
+use crate::produce_consume::charset;
 use crate::produce_consume::lines::{Warn, invalid};
 
 /// The lines of an input with their ends, which a quoted cell keeps.
@@ -11,7 +11,6 @@ pub(super) struct PhysicalLines<'a> {
     input: Box<dyn BufRead + 'a>,
     /// The maximum length of a line in bytes.
     pub(super) limit: usize,
-    charset: Charset,
     /// Prints a warning about the line with the given number.
     pub(super) warn: Warn<'a>,
     /// The lines that the search for the header has put back.
@@ -23,8 +22,8 @@ pub(super) struct PhysicalLines<'a> {
 }
 
 impl<'a> PhysicalLines<'a> {
-    pub(super) fn new(input: Box<dyn BufRead + 'a>, limit: usize, charset: Charset, warn: Warn<'a>) -> Self {
-        PhysicalLines { input, limit, charset, warn, ahead: VecDeque::new(), count: 0, has_ended: false }
+    pub(super) fn new(input: Box<dyn BufRead + 'a>, limit: usize, warn: Warn<'a>) -> Self {
+        PhysicalLines { input, limit, warn, ahead: VecDeque::new(), count: 0, has_ended: false }
     }
 
     /// The next line with its number, or `None` at the end. LF, CRLF and a lone CR each end a line.
@@ -58,13 +57,8 @@ impl<'a> PhysicalLines<'a> {
         if bytes.is_empty() {
             return Ok(None);
         }
-        // These are the signatures of ZIP, which an .xlsx workbook is, and of gzip.
-        if self.count == 1 && (bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\x1f\x8b")) {
-            return Err(invalid(1, "this is a workbook or a compressed file; save it as CSV"));
-        }
-        // Bytes that are not UTF-8 are read as Windows-1252 with a warning. They are an error if `--encoding` was
-        // given, or if they are not valid Windows-1252 either.
-        let text = self.charset.text(bytes, &|message| (self.warn)(self.count, message));
-        Ok(Some((self.count, text.map_err(|reason| invalid(self.count, reason))?)))
+        // A cell may have any character, but a NUL in the first line shows UTF-16 or a binary file, such as a workbook.
+        let text = if self.count == 1 { charset::text } else { charset::text_with_nul };
+        Ok(Some((self.count, text(self.count, bytes)?)))
     }
 }

@@ -20,7 +20,7 @@ fn read_as(text: &str, capacity: usize, notation: &Notation) -> (Result<Vec<Stri
     let warn = |line: u64, message: &str| *warnings.borrow_mut() += &format!("line {line}: {message}\n");
     let values = || {
         let input = Box::new(io::BufReader::with_capacity(capacity, text.as_bytes()));
-        let mut rows = CsvRows::open(input, (Charset::Unknown, false), 1_000, mapping.clone(), &warn)?;
+        let mut rows = CsvRows::open(input, false, 1_000, mapping.clone(), &warn)?;
         let mut values = Vec::new();
         while let Some((line, record)) = rows.next_row()? {
             values.push(String::from_utf8(record.map_err(|why| invalid(line, why))?.value.unwrap()).unwrap());
@@ -174,7 +174,7 @@ fn a_repeated_header_is_rejected_unless_the_header_is_given() {
     mapping.flags.header_line = Some(1);
     let warn = |_: u64, _: &str| {};
     let input = Box::new("a,b\na,b\n".as_bytes());
-    let mut rows = CsvRows::open(input, (Charset::Unknown, false), 1_000, mapping, &warn).unwrap();
+    let mut rows = CsvRows::open(input, false, 1_000, mapping, &warn).unwrap();
     let record = rows.next_row().unwrap().unwrap().1.unwrap();
     assert_eq!(record.value.unwrap(), br#"{"a":"a","b":"b"}"#);
 }

@@ -37,8 +37,9 @@ impl Registry {
 pub(super) struct SchemaFlags {
     #[arg(long, hide = true, aliases = ["subject", "message", "key-schema", "key-subject", "key-message", "schema-type"])]
     schema: Vec<String>,
-    #[arg(long = "raw", hide = true)]
-    _raw: bool,
+    /// Accept lines that are not text.
+    #[arg(long)]
+    pub(super) raw: bool,
 }
 
 impl SchemaFlags {

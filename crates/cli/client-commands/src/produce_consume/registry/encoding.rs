@@ -56,9 +56,9 @@ pub(crate) struct SchemaFlags {
     /// The type of the schema files: avro, protobuf or json [default: from the extension or the content].
     #[arg(long, value_name = "TYPE")]
     schema_type: Option<SchemaType>,
-    /// Do not compare keys, values and their schema ids with the topic's subjects.
+    /// Accept lines that are not text, and do not compare keys, values and their schema ids with the topic's subjects.
     #[arg(long)]
-    raw: bool,
+    pub(crate) raw: bool,
 }
 
 /// The schemas of the key and the value.

@@ -182,7 +182,7 @@ fn password(name: &str, path: &Path) -> Result<String, Failure> {
     let failed = |reason: String| Failure::new(format!("{name}: {reason}"));
     // `ask` reads the file, up to a size limit.
     let bytes = pairs::ask(Elsewhere::File(path)).map_err(failed)?;
-    let text = config::text::decode_exactly(&bytes).map_err(|error| failed(format!("{}: {error}", path.display())))?;
+    let text = config::text::decode(&bytes).map_err(|error| failed(format!("{}: {error}", path.display())))?;
     Ok(text.trim().to_owned())
 }
 
@@ -234,12 +234,14 @@ mod tests {
     }
 
     #[test]
-    fn a_credentials_file_may_have_any_encoding() {
+    fn a_credentials_file_may_have_a_byte_order_mark() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("credentials");
-        for content in [&b"\xef\xbb\xbfs\xc3\xa9\r\n"[..], b"\xff\xfes\0\xe9\0\r\0\n\0", b"s\xe9\n"] {
+        for content in [&b"\xef\xbb\xbfs\xc3\xa9\r\n"[..], b"\xff\xfes\0\xe9\0\r\0\n\0"] {
             runtime::Disk::os().write_replacing(&path, content).unwrap();
             assert_eq!(password("KAFKA_SSL_KEY_CREDENTIALS", &path).unwrap(), "sé", "{content:x?}");
         }
+        runtime::Disk::os().write_replacing(&path, b"s\xe9\n").unwrap();
+        assert!(password("KAFKA_SSL_KEY_CREDENTIALS", &path).is_err());
     }
 }
