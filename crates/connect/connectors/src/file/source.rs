@@ -8,6 +8,7 @@ use connect_api::{
     KeyType, Record, Result, Schema, SourceBatch, SourceOffset, SourcePartition, SourceTask, Task, TaskContext,
     TaskHost, Text, Type, async_trait,
 };
+use connector_support::inexact;
 use serde_json::json;
 
 use super::FILE;
@@ -16,6 +17,7 @@ use super::input::{Follower, IDLE_INTERVAL, Progress, read_stdin};
 /// The field of an offset that identifies the file, by a checksum of its first bytes.
 const FINGERPRINT: &str = "fingerprint";
 const MAX_LINE: &str = "max.line.bytes";
+const SHORT_NAMES: &[&str] = &["file-source"];
 
 pub(crate) struct FileSource;
 
@@ -29,8 +31,9 @@ impl Connector for FileSource {
             Key::new("topic", KeyType::String, "The topic for the lines.").required(),
             Key::new("batch.size", KeyType::Int, "The most lines in a batch.").within(positive.clone()).default("2000"),
             Key::new(MAX_LINE, KeyType::Int, "A longer line stops the task.").within(positive).default("16777216"),
+            inexact::key(SHORT_NAMES),
         ];
-        Description::new("org.apache.kafka.connect.file.FileStreamSourceConnector", &["file-source"], keys)
+        Description::new("org.apache.kafka.connect.file.FileStreamSourceConnector", SHORT_NAMES, keys)
     }
 
     fn connector_type(&self) -> ConnectorType {
@@ -98,6 +101,7 @@ impl Connector for FileSource {
             buffer: BytesMut::new(),
             scanned: 0,
             position,
+            replaces_invalid_bytes: !inexact::stops(config),
             invalid_lines: 0,
             is_missing: false,
             opening: context.connector.config.warnings().retrying_in_background("open its file"),
@@ -126,6 +130,8 @@ struct Lines {
     scanned: usize,
     /// The position of the buffer in the file.
     position: u64,
+    /// Whether invalid UTF-8 becomes U+FFFD, as in Apache's connector. Otherwise it stops the task.
+    replaces_invalid_bytes: bool,
     invalid_lines: u64,
     is_missing: bool,
     /// Reports a missing file to the worker, which raises a condition if that lasts.
@@ -147,8 +153,14 @@ impl Lines {
         }
     }
 
-    /// Removes the first line from the buffer. `length` and `with_end` are its length without and with its end.
-    fn take_line(&mut self, length: usize, with_end: usize, timestamp_ms: i64) -> Record {
+    /// Removes the first line from the buffer. `length` and `with_end` are its length without and with its end. After
+    /// an error, the line is still there.
+    fn take_line(&mut self, length: usize, with_end: usize, timestamp_ms: i64) -> Result<Record> {
+        if !self.replaces_invalid_bytes && str::from_utf8(&self.buffer[..length]).is_err() {
+            let line = format!("the line at byte {} of {}", self.position, self.name);
+            let remedy = "convert the file, or stop the connector and set its offset to a later position";
+            return Err(inexact::failure(line, format_args!("it is not UTF-8, so its text would change; {remedy}")));
+        }
         let mut line = self.buffer.split_to(with_end).freeze();
         if let Some((follower, _)) = &mut self.file {
             // The head is the start of the file, from which the offsets get their fingerprint.
@@ -159,7 +171,7 @@ impl Lines {
         self.position += with_end as u64;
         self.scanned = 0;
         let record = Record::new(self.topic.clone(), Data::new(self.schema.clone(), text));
-        Record { timestamp_ms: Some(timestamp_ms), ..record }
+        Ok(Record { timestamp_ms: Some(timestamp_ms), ..record })
     }
 
     /// Decodes a line that is not valid UTF-8, and counts it.
@@ -177,7 +189,7 @@ impl Lines {
         String::from_utf8_lossy(line).into_owned().into()
     }
 
-    /// Takes the finished lines of the buffer. A line that is too long fails only after those before it are sent.
+    /// Takes the finished lines of the buffer. A line fails only after those before it are sent.
     fn take_lines(&mut self) -> Result<Vec<Record>> {
         let mut records = Vec::new();
         let now = now_ms();
@@ -189,7 +201,11 @@ impl Lines {
                 // it.
                 records.reserve(self.batch_size.min(self.buffer.len() / with_end.max(32) + 1));
             }
-            records.push(self.take_line(length, with_end, now));
+            match self.take_line(length, with_end, now) {
+                Ok(record) => records.push(record),
+                Err(error) if records.is_empty() => return Err(error),
+                Err(_) => break,
+            }
         }
         if records.is_empty() && self.scanned > self.max_line_bytes {
             let name = &self.name;
@@ -204,7 +220,7 @@ impl Lines {
     }
 
     /// Takes a last line that will never be finished.
-    fn take_rest(&mut self) -> Vec<Record> {
+    fn take_rest(&mut self) -> Result<Vec<Record>> {
         let length = self.scanned;
         let with_end = self.buffer.len();
         (with_end > 0).then(|| self.take_line(length, with_end, now_ms())).into_iter().collect()
@@ -226,8 +242,8 @@ impl Lines {
     /// Continues at the beginning of the file.
     /// `event` is `truncated` or `replaced`. The batch has the old content's unfinished line, and resets the offset to
     /// 0.
-    fn restart(&mut self, event: &str) -> SourceBatch {
-        let records = self.take_rest();
+    fn restart(&mut self, event: &str) -> Result<SourceBatch> {
+        let records = self.take_rest()?;
         if let Some((follower, _)) = &mut self.file {
             follower.head.truncate(0);
         }
@@ -235,7 +251,7 @@ impl Lines {
         let position = std::mem::take(&mut self.position);
         tracing::warn!(file, position, "the file was {event}; reading it from its beginning");
         self.host.set_detail(event, json!({ "position": position, "timestamp_ms": now_ms() }));
-        self.batch(records)
+        Ok(self.batch(records))
     }
 
     /// Reports whether the file is missing. The status and the log change only when that does.
@@ -272,10 +288,10 @@ impl SourceTask for Lines {
             self.set_missing(progress == Progress::Missing);
             match progress {
                 Progress::Data => continue,
-                Progress::Truncated => return Ok(self.restart("truncated")),
-                Progress::Replaced => return Ok(self.restart("replaced")),
+                Progress::Truncated => return self.restart("truncated"),
+                Progress::Replaced => return self.restart("replaced"),
                 Progress::Ended if !self.buffer.is_empty() => {
-                    return Ok(SourceBatch { records: self.take_rest(), ..SourceBatch::default() });
+                    return Ok(SourceBatch { records: self.take_rest()?, ..SourceBatch::default() });
                 }
                 Progress::Idle | Progress::Missing | Progress::Ended => {}
             }

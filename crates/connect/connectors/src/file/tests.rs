@@ -75,6 +75,18 @@ async fn source_sends_finished_lines_and_resumes_at_its_offset() {
 }
 
 #[tokio::test]
+async fn source_under_its_short_name_stops_at_a_line_that_is_not_utf_8() {
+    let (_directory, path, host) = setup();
+    append(&path, b"a\nPlze\xf2\nb\n");
+    let config = [("connector.class", "file-source"), ("file", path.to_str().unwrap()), ("topic", "t")];
+    let Ok(Task::Source(mut task)) = host.start(&FileSource, &config).await else { panic!("the source did not start") };
+    assert_eq!(poll(&host, &mut task).await, ["a"]);
+    assert_eq!(host.stored().offsets[0].1["position"], 2);
+    let error = task.poll().await.unwrap_err().message;
+    assert!(error.starts_with("the line at byte 2 of") && error.contains("not UTF-8"), "{error}");
+}
+
+#[tokio::test]
 async fn source_waits_for_its_file_and_reports_truncation_and_replacement() {
     let (directory, path, host) = setup();
     let mut task = source(&host, &path).await;
