@@ -71,9 +71,14 @@ async fn demo_starts_a_node_fills_it_and_removes_only_its_own_topics() {
     ask(port, &["topics", "delete", "iot-devices"], "");
     ask(port, &["produce", "iot-devices"], "mine\n");
 
+    let user_connector = ["produce", "vltava-demo-connect-config", "--key", "connector-mine", "--null", "NULL"];
+    ask(port, &user_connector, "{\"properties\":{}}\n");
     let removed = json_of(port, &["dev", "demo", "--remove", "--registry", &registry]);
     let counts = ["topics", "subjects", "groups"].map(|it| removed[it].as_array().map(Vec::len));
     assert_eq!((counts, &removed["kept"]), ([Some(20), Some(3), Some(3)], &json!(["iot-devices"])), "{removed}");
+    assert_eq!(removed["kept_connectors"], json!(["mine"]));
+    ask(port, &user_connector, "NULL\n");
+    assert!(ask(port, &["dev", "demo", "--remove", "--registry", &registry], "").contains("deleted the topics of"));
     let refused = rejected(directory.path(), &["dev", "demo", "-b", &server]);
     assert!(refused.contains("topics that it did not create: iot-devices; nothing was changed"), "{refused}");
     assert_eq!(ask(port, &["consume", "logs-mine"], "") + &ask(port, &["consume", "iot-devices"], ""), "kept\nmine\n");

@@ -43,7 +43,7 @@ Examples:
   vltava dev demo -b localhost:19092 --registry http://localhost:18081
   vltava dev demo --remove")]
 pub struct Demo {
-    /// Delete the demo's topics, schemas and groups, and all connectors of its worker, and exit.
+    /// Delete the demo's topics, schemas and groups, and exit.
     #[arg(long)]
     remove: bool,
     #[command(flatten)]
@@ -250,14 +250,23 @@ async fn remove(target: &Target) -> Result<Report, Failure> {
     let groups = readers::remove(&target.admin).await?;
     let subjects = schemas::remove(target.registry.as_ref(), &found.foreign).await?;
     topics::delete(&target.admin, &found).await?;
-    let had_worker = services::remove_worker(&target.admin).await?;
+    let worker = services::remove_worker(&target.admin).await?;
 
     let mut report = Report::new();
     let counts = [(found.own.len(), "topic"), (subjects.len(), "schema"), (groups.len(), "group")];
     let [topic_count, schema_count, group_count] = counts.map(|(count, noun)| counted(count, noun));
     report.line(format!("deleted {topic_count}, {schema_count} and {group_count} from {}", target.servers));
-    if had_worker {
-        report.line("deleted the topics of the demo's Connect worker, with all its connectors");
+    match worker {
+        services::Removal::Absent => {}
+        services::Removal::Deleted => report.line("deleted the topics of the demo's Connect worker"),
+        services::Removal::Kept(connectors) => {
+            let names = connectors.join(", ");
+            report.line(format!(
+                "kept the topics of the demo's Connect worker, which hold your connectors: {names}. They run again with \
+                 `vltava dev demo`, and `vltava connect delete` then deletes them"
+            ));
+            report.set("kept_connectors", connectors);
+        }
     }
     if !found.foreign.is_empty() {
         report.line(format!("kept {}, which the demo did not create", found.foreign.join(", ")));

@@ -1,11 +1,14 @@
 //! The Connect worker and the table service of the demo's own node, so that no page of the console is empty.
 
+use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::path::PathBuf;
 
+use record_filter::reader::{Event, Reader};
 use runtime::Disk;
 use terminal::exit::Failure;
-use vltava_client::Admin;
+use types::TopicPartition;
+use vltava_client::{Admin, IsolationLevel, OffsetSpec};
 
 /// The topic that the table service copies into an Iceberg table.
 const TABLE_TOPIC: &str = "analytics-sales";
@@ -15,20 +18,78 @@ const WORKER_TOPICS: [&str; 3] = ["config", "offset", "status"];
 /// The usual ports of a node, of a worker and of the table service, in this order.
 const PORTS: [i32; 3] = [9092, 8083, 8181];
 
-/// Deletes the worker's topics with its connectors, and its group. Returns whether it had topics.
-pub(super) async fn remove_worker(admin: &Admin) -> Result<bool, Failure> {
+/// What `--remove` has done with the worker's topics.
+pub(super) enum Removal {
+    Absent,
+    Deleted,
+    /// They hold these connectors, which the demo did not create.
+    Kept(Vec<String>),
+}
+
+/// Deletes the worker's topics and its group, unless the user has connectors there.
+pub(super) async fn remove_worker(admin: &Admin) -> Result<Removal, Failure> {
     let names = WORKER_TOPICS.map(|kind| format!("{WORKER}-{kind}"));
-    let listed = admin.list_topics().await?.into_iter().filter(|topic| names.contains(&topic.name));
-    let ids: Vec<_> = listed.map(|topic| topic.id).collect();
-    if ids.is_empty() {
-        return Ok(false);
+    let mut listed = admin.list_topics().await?;
+    listed.retain(|topic| names.contains(&topic.name));
+    if listed.is_empty() {
+        return Ok(Removal::Absent);
     }
-    for outcome in admin.delete_topics_by_id(ids).await.into_values() {
+    let [config_topic, ..] = &names;
+    if listed.iter().any(|topic| topic.name == *config_topic) {
+        let mut connectors = connectors(admin, config_topic).await?;
+        connectors.retain(|name| !is_own_connector(name));
+        if !connectors.is_empty() {
+            return Ok(Removal::Kept(connectors.into_iter().collect()));
+        }
+    }
+
+    for outcome in admin.delete_topics_by_id(listed.iter().map(|topic| topic.id)).await.into_values() {
         outcome?;
     }
     // The group may not exist, and an empty one expires by itself.
     admin.delete_groups([WORKER]).await;
-    Ok(true)
+    Ok(Removal::Deleted)
+}
+
+/// The names of the connectors in a worker's config topic, which has one partition. The worker itself is not running.
+async fn connectors(admin: &Admin, topic: &str) -> Result<BTreeSet<String>, Failure> {
+    let isolation = IsolationLevel::ReadCommitted;
+    let mut reader = Reader::new(admin.clone(), topic.into(), isolation);
+    for listed in
+        admin.list_offsets([(TopicPartition::new(topic, 0), OffsetSpec::Latest)], isolation).await.into_values()
+    {
+        reader.add(0, std::slice::from_ref(&(0..listed?.offset.unwrap_or(0))));
+    }
+
+    let mut names = BTreeSet::new();
+    while let Some(event) = reader.next().await {
+        match event {
+            Event::Record(record) => {
+                let key = String::from_utf8_lossy(record.key.as_deref().unwrap_or_default());
+                match (key.strip_prefix("connector-"), &record.value) {
+                    (Some(name), Some(_)) => _ = names.insert(name.to_owned()),
+                    (Some(name), None) => _ = names.remove(name),
+                    (None, _) => {}
+                }
+            }
+            Event::Failed(_, error) => return Err(Failure::from(error).about(topic)),
+            Event::Skipped(reason) => return Err(Failure::new(reason).about(topic)),
+            Event::Finished(_) | Event::Progress => {}
+        }
+    }
+    Ok(names)
+}
+
+#[cfg(feature = "sql")]
+fn is_own_connector(name: &str) -> bool {
+    use super::uses::{self, Kind};
+    let mut written = uses::topics().filter(|topic| topic.name == uses::CONNECTOR_TOPIC);
+    written.any(|topic| matches!(topic.kind, Kind::Results(standing) if standing.name == name))
+}
+
+#[cfg(not(feature = "sql"))]
+fn is_own_connector(_name: &str) -> bool {
+    false
 }
 
 /// The table's files. Each run of the demo writes them again, so they are removed with this value.
