@@ -77,11 +77,11 @@ pub(super) fn rejected(directory: &Path, arguments: &[&str]) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// The status line of a browser's request with this `Host`. Only a listener on all interfaces has 127.0.0.2.
+/// The status line of a browser's request with this `Host`.
 #[cfg(target_os = "linux")]
-fn status(port: u16, host: &str, path: &str) -> String {
-    let mut stream = TcpStream::connect(("127.0.0.2", port)).expect("it listens on all interfaces");
-    let headers = format!("Host: {host}:{port}\r\nAccept-Language: en\r\nConnection: close");
+fn status(address: (&str, u16), host: &str, path: &str) -> String {
+    let mut stream = TcpStream::connect(address).expect("it listens");
+    let headers = format!("Host: {host}:{}\r\nAccept-Language: en\r\nConnection: close", address.1);
     write!(stream, "GET {path} HTTP/1.1\r\n{headers}\r\n\r\n").expect("sent");
     let mut status = [0; 12];
     stream.read_exact(&mut status).expect("a response");
@@ -160,10 +160,16 @@ fn containers_get_their_own_name_from_the_broker_and_reach_the_services() {
     let inner = |member: &str| node.addresses["containers"][member].as_str().expect("an address");
     assert!(node.text("bootstrap_servers").starts_with("localhost:"));
     assert!(node.text("schema_registry_url").starts_with("http://localhost:"));
-    assert!(log_of(directory.path()).contains("any client that can connect"));
+    // This is the address of the container bridge, or the loopback address on a machine without one.
+    let bound = node.text("metrics_url").trim_start_matches("http://").split(':').next().expect("a host").to_owned();
+    assert_eq!(log_of(directory.path()).contains("any client that can connect"), bound != "127.0.0.1");
+    // Only a listener on all interfaces has 127.0.0.2.
+    for member in ["bootstrap_servers", "schema_registry_url", "rest_proxy_url", "console_url"] {
+        assert!(TcpStream::connect(("127.0.0.2", port_of(inner(member)))).is_err(), "{member} is on all interfaces");
+    }
 
     // The name does not resolve here, so the client stays with the address that it was given.
-    let mut stream = TcpStream::connect(("127.0.0.2", port_of(inner("bootstrap_servers")))).expect("it listens");
+    let mut stream = TcpStream::connect((&*bound, port_of(inner("bootstrap_servers")))).expect("it listens");
     let metadata_v0 = [0, 0, 0, 14, 0, 3, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0];
     stream.write_all(&metadata_v0).expect("sent");
     let mut response = [0; 31];
@@ -173,9 +179,9 @@ fn containers_get_their_own_name_from_the_broker_and_reach_the_services() {
 
     for (member, path) in [("schema_registry_url", "/subjects"), ("rest_proxy_url", "/topics"), ("console_url", "/")] {
         assert!(inner(member).starts_with("http://host.test:"), "{}", node.addresses);
-        assert_eq!(status(port_of(inner(member)), "host.test", path), "HTTP/1.1 200", "{member}");
+        assert_eq!(status((&bound, port_of(inner(member))), "host.test", path), "HTTP/1.1 200", "{member}");
     }
-    assert_eq!(status(port_of(inner("console_url")), "other.test", "/"), "HTTP/1.1 403");
+    assert_eq!(status((&bound, port_of(inner("console_url"))), "other.test", "/"), "HTTP/1.1 403");
     ask(node.port(), &["produce", "t"], "x\n");
     node.stop();
 }

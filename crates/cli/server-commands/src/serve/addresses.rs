@@ -1,6 +1,8 @@
 //! Where clients and containers find a node and its services, as the line of JSON that a node can print at its start
 //! instead of the text for people.
 
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
 use broker::Server;
 use config::Settings;
 use serde_json::{Map, Value};
@@ -17,16 +19,25 @@ const MEMBERS: [(&str, &str); 6] = [
     ("metrics", "metrics_url"),
 ];
 
-/// The address of the listener for clients in containers, or `None` if the node has none.
-pub(super) fn for_containers(server: &Server, host: &str) -> Option<String> {
-    let (_, bound) = server.addresses().iter().find(|(name, _)| name == CONTAINERS)?;
-    Some(format!("{host}:{}", bound.port()))
+/// The address to which the listener for clients in containers is bound, or `None` if the node has none.
+pub(super) fn bound_for_containers(server: &Server) -> Option<SocketAddr> {
+    server.addresses().iter().find(|(name, _)| name == CONTAINERS).map(|(_, bound)| *bound)
 }
 
-/// A service's URL under this name. `None` unless it listens on all interfaces.
-pub(super) fn with_host(url: &str, host: &str) -> Option<String> {
-    let (scheme, rest) = url.split_once("//0.0.0.0:")?;
-    Some(format!("{scheme}//{host}:{rest}"))
+/// That listener under this name.
+pub(super) fn for_containers(server: &Server, host: &str) -> Option<String> {
+    Some(format!("{host}:{}", bound_for_containers(server)?.port()))
+}
+
+/// The first of a service's `urls` that containers reach, under this name.
+pub(super) fn with_host(server: &Server, urls: &str, host: &str) -> Option<String> {
+    let reached = bound_for_containers(server)?.ip();
+    urls.split(", ").find_map(|url| {
+        let (scheme, rest) = url.split_once("//")?;
+        let (bound, port_and_path) = rest.split_once(':')?;
+        let bound: IpAddr = if bound == "localhost" { Ipv4Addr::LOCALHOST.into() } else { bound.parse().ok()? };
+        (bound == reached || bound.is_unspecified()).then(|| format!("{scheme}//{host}:{port_and_path}"))
+    })
 }
 
 /// The addresses of the node and of its `services`, which are names with URLs. With `container_host`, the member
@@ -41,12 +52,12 @@ pub(super) fn json(
     let mut services = services.to_vec();
     services.extend(server.metrics_address().map(|address| ("metrics", format!("http://{address}/metrics"))));
 
-    // A client on this machine reaches a service on all interfaces as `localhost`.
-    let local = |url: &str| Some(with_host(url, "localhost").unwrap_or_else(|| url.to_owned()));
+    // A client on this machine takes a service's first listener, and reaches one on all interfaces as `localhost`.
+    let local = |urls: &str| Some(urls.split(", ").next()?.replace("//0.0.0.0:", "//localhost:"));
     // The advertised address is that of the first listener for clients. Without one, `bootstrap_servers` is null.
     let mut all = members(server.advertised_address(), &services, &local);
     if let Some(host) = container_host {
-        let inner = members(for_containers(server, host), &services, &|url| with_host(url, host));
+        let inner = members(for_containers(server, host), &services, &|urls| with_host(server, urls, host));
         all.insert("containers".to_owned(), inner.into());
     }
 

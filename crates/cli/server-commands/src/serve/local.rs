@@ -13,7 +13,7 @@ use terminal::exit::Failure;
 use terminal::pairs::{self, Pairs};
 
 use super::ports::{self, Ports};
-use super::services;
+use super::{bridge, services};
 
 /// The name of the listener for clients in containers.
 pub(super) const CONTAINERS: &str = "CONTAINERS";
@@ -39,7 +39,7 @@ pub(super) struct Local {
     #[arg(long, conflicts_with_all = ["file", "from_env", "check"])]
     pub(super) temporary: bool,
     /// The name under which containers reach this machine, such as host.docker.internal. This opens a port for them,
-    /// and the services, on all interfaces and without authentication.
+    /// and the services, without authentication: on the container bridge, or on NAME if it is an address of this machine.
     #[arg(long, value_name = "NAME", value_parser = host_name, conflicts_with_all = ["file", "from_env"])]
     pub(super) container_host: Option<String>,
 }
@@ -90,12 +90,15 @@ impl Local {
         let own = format!("PLAINTEXT://localhost:{},CONTROLLER://localhost:{}", ports.client(), ports.controller());
         let mut keys = Pairs::new();
         pairs::set(&mut keys, "listeners", &own);
-        pairs::set(&mut keys, "vltava.metrics.listener", &format!("{}:{}", self.bound_host(), ports.metrics()));
+        pairs::set(&mut keys, "vltava.metrics.listener", &format!("localhost:{}", ports.metrics()));
 
         if let Some(host) = &self.container_host {
+            let bound = bridge::address(host);
+            // Metrics have only one listener, and this machine reaches the bridge too.
+            pairs::set(&mut keys, "vltava.metrics.listener", &format!("{bound}:{}", ports.metrics()));
             let port = ports.containers();
             let protocols = format!("PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,{CONTAINERS}:PLAINTEXT");
-            pairs::set(&mut keys, "listeners", &format!("{own},{CONTAINERS}://0.0.0.0:{port}"));
+            pairs::set(&mut keys, "listeners", &format!("{own},{CONTAINERS}://{bound}:{port}"));
             pairs::set(&mut keys, "advertised.listeners", &format!("{own},{CONTAINERS}://{host}:{port}"));
             pairs::set(&mut keys, "listener.security.protocol.map", &protocols);
             // Usually only the containers can resolve the name.
@@ -107,9 +110,14 @@ impl Local {
     /// The keys that turn on the services which these settings do not mention.
     pub(super) fn service_keys(&self, settings: &Settings) -> Pairs {
         let mut keys = Pairs::new();
+        let bridge = self.container_host.as_deref().map(bridge::address).filter(|bound| !bound.is_loopback());
         for (name, port) in services::on_by_default(settings) {
             // `port` is the service's default. `instead_of` shifts it as `--port` says, or returns 0 for a free one.
-            let address = format!("{}:{}", self.bound_host(), self.ports().instead_of(port));
+            let port = self.ports().instead_of(port);
+            let address = match bridge {
+                Some(bridge) => format!("http://localhost:{port},http://{bridge}:{port}"),
+                None => format!("localhost:{port}"),
+            };
             keys.push((format!("vltava.{name}.listener"), address));
 
             // The service must accept the host name under which containers reach it.
@@ -127,11 +135,6 @@ impl Local {
             None if self.temporary => Ports::Free,
             None => Ports::From(ports::CLIENT),
         }
-    }
-
-    /// On Linux, a container reaches this machine at a bridge's address, not on loopback.
-    fn bound_host(&self) -> &'static str {
-        if self.container_host.is_some() { "0.0.0.0" } else { "localhost" }
     }
 }
 

@@ -1,6 +1,7 @@
 //! `vltava serve [FILE] [--set KEY=VALUE]…`: a node, until Ctrl-C or SIGTERM.
 
 mod addresses;
+mod bridge;
 #[cfg(feature = "registry")]
 mod broker_registry;
 mod check;

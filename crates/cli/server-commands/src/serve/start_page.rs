@@ -66,8 +66,17 @@ pub(super) fn print(server: &Server, settings: &Settings, services: &[(&str, Str
     if let Some(host) = container_host {
         page.push("From a container:".to_owned());
         page.extend(addresses::for_containers(server, host).map(|address| row("brokers", &address)));
-        // Only a service that listens on all interfaces is reachable from a container, so `with_host` omits the others.
-        page.extend(services.iter().filter_map(|(name, url)| Some(row(name, &addresses::with_host(url, host)?))));
+        let reached =
+            services.iter().filter_map(|(name, urls)| Some(row(name, &addresses::with_host(server, urls, host)?)));
+        page.extend(reached);
+        if cfg!(target_os = "linux") && addresses::bound_for_containers(server).is_some_and(|it| it.ip().is_loopback())
+        {
+            page.push(
+                "This machine has no bridge docker0 or podman0, so only Docker Desktop's containers reach the node. For \
+                 others, give --container-host the address at which they reach this machine."
+                    .to_owned(),
+            );
+        }
         page.push(String::new());
     }
 
