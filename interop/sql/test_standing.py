@@ -179,8 +179,31 @@ def test_a_new_key_ends_the_skipping_of_empty_windows(sql):
     assert "empty in the steps before its first record" in done.stderr
 
 
-def test_a_latest_table_loses_its_deleted_records(sql, folder):
-    sql.fill("people", [Record("a", "x"), Record("b", "x")])
+def test_a_latest_table_fails_if_its_log_has_lost_records(sql):
+    sql.fill("cut", [Record("a", "x"), Record("b", "x")])
+    delete_records(sql, "cut", 1)
+    assert "the oldest records of cut have been deleted" in sql.error('SELECT count(*) FROM "cut@latest"')
+
+
+def test_only_a_whole_new_read_replaces_the_lost_records_of_a_captured_table(sql):
+    end = {"id": 7, "rows": 2, "signal": "a", "has_key": True, "source": {}}
+    create_topic(sql.node, "recaptured", 1)
+    for number, headers in [(1, {}), (1, {"__vltava.read": "row:7"}), (2, {"__vltava.read": "row:7"})]:
+        event = {"before": None, "after": {"id": number}, "source": {}, "op": "r"}
+        sql.producer.produce("recaptured", json.dumps(event), json.dumps({"id": number}), headers=headers)
+    sql.producer.produce("recaptured", None, "__vltava.read", headers={"__vltava.read.end": json.dumps(end)})
+    sql.send("recaptured", [])
+
+    text = 'SELECT sum(id) FROM "recaptured@latest"'
+    delete_records(sql, "recaptured", 1)
+    assert sql.rows(text) == [(3,)]
+    delete_records(sql, "recaptured", 2)
+    assert "vltava connect snapshot" in sql.error(text)
+
+
+def test_a_latest_table_loses_its_deleted_records_if_its_keys_expire(sql, folder):
+    command(sql.node, "topics", "create", "people", "--partitions", "1", "--config", "cleanup.policy=compact,delete")
+    sql.send("people", [Record("a", "x"), Record("b", "x")])
     rows = folder / "rows"
     arguments = sql.command('SELECT group_concat(_key) AS k FROM "people@latest"', "--every", "200ms", "--json")
     with rows.open("w") as file, subprocess.Popen(arguments, stdout=file) as query:

@@ -358,6 +358,12 @@ def test_operators_are_exact_for_decimals(sql, folder):
         (0, Decimal(sum(gross - 15_000 for gross, _ in cents)) / 100)]
 
 
+def test_a_record_as_short_as_a_long_is_decoded_by_the_subject_of_its_name(sql):
+    schema_id = register(sql, "Short", avro_record("Short", {"name": "a"}))["id"]
+    sql.fill("short", [Record(None, b"\0" + schema_id.to_bytes(4) + b"\xc0\x9a\x0c")])
+    assert sql.rows("SELECT a FROM short") == [(100_000,)]
+
+
 def test_the_end_of_a_new_read_removes_the_rows_that_it_lacks(sql):
     end = {"id": 7, "rows": 1, "signal": "a", "has_key": True, "source": {"table": "posts"}}
     other_table = json.dumps({"after": {"id": 9}, "source": {"table": "drafts"}, "op": "c"})

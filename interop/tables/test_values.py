@@ -2,13 +2,14 @@
 
 import json
 import math
+import subprocess
 import time
 from decimal import Decimal
 
 import pytest
 
 from harness.cluster import cluster
-from harness.environment import IS_LONG
+from harness.environment import IS_LONG, VLTAVA
 from harness.ports import reserve_address
 from harness.waiting import TIMEOUT_SECONDS, eventually, wait_for
 from registry.registries import OPENER, call
@@ -35,10 +36,10 @@ ODD_OBJECTS = [
 ]
 # These get no error. Each has the columns in which it arrives.
 VALID_OBJECTS = {
-    b'{"long": 2.75}': {"long_double": 2.75},
-    b'{"long": 18446744073709551617}': {"long_decimal_38_0": 2**64 + 1},
-    b'{"double": 9007199254740993}': {"double_long": 2**53 + 1},
-    b'{"list": [1.5], "text": "kept"}': {"list_list_double": [1.5], "text": "kept"},
+    b'{"long": 2.75}': {"long": 2.75},
+    b'{"long": 18446744073709551617}': {"long": 2**64 + 1},
+    b'{"double": 9007199254740993}': {"double": 2**53 + 1},
+    b'{"list": [1.5], "text": "kept"}': {"list": [1.5], "text": "kept"},
     b'{"struct": {"A": 2}, "LONG": 5}': {"struct": {"A_2": 2}, "LONG_2": 5},
     b'{"_kafka": 1, "_KAFKA": {"offset": 1}, "": 1}': {"_kafka_2": 1, "_KAFKA_3": {"offset": 1}, "_": 1},
     b'{"_file": 1, "_pos": 2}': {"_file_2": 1, "_pos_2": 2},
@@ -89,6 +90,29 @@ def test_a_value_that_does_not_fit_keeps_its_bytes_and_stops_nothing(lake, is_up
     lake.send(topic, [json_sample(it, Fit.EITHER) for it in ODD_OBJECTS])
     lake.send(topic, [*(Sample(it, None, Fit.NEVER) for it in UNDECODABLE), json_sample(FIRST)])
     lake.send(topic, [Sample(*it) for it in VALID_OBJECTS.items()])
+    lake.verify(topic)
+
+
+@pytest.mark.parametrize("is_upsert", [False, True])
+def test_numbers_stay_in_one_column_while_they_widen(lake, is_upsert):
+    topic = lake.create(f"widened-{is_upsert}", is_upsert=is_upsert)
+    for number in (b"10", b"10.5", b"9007199254740993"):
+        values = (b'{"n": %d, "price": %s, "lines": [{"prices": [1, %s]}]}' % (it, number, number) for it in range(20))
+        lake.send(topic, map(json_sample, values))
+        lake.verify(topic)
+
+
+def test_a_new_upsert_table_waits_for_the_remedy_if_its_log_has_lost_records(lake):
+    topic = lake.create("cut", 1, configs=["vltava.table.mode=upsert"])
+    topic.is_upsert = True
+    lake.send(topic, [json_sample(b'{"n": %d}' % it) for it in range(3)])
+    lake.vltava("topics delete-records cut:0=1")
+    lake.vltava(f"configs alter --topic cut --set {ENABLED}")
+    assert "`vltava tables resume cut`" in lake.await_condition(topic, "table-stalled")["cause"]
+    assert lake.describe("cut")["state"] == "stopped"
+
+    subprocess.run([VLTAVA, "tables", "resume", "cut", "--url", lake.url], check=True)
+    lake.await_no_condition(topic)
     lake.verify(topic)
 
 
