@@ -241,20 +241,15 @@ def test_top_sorts_by_a_key_and_ends_with_q(vltava):
             os.close(device)
 
 
-def test_only_disconnect_stops_a_deleted_user_and_only_that_user(vltava):
+def test_a_deletion_stops_the_user_and_only_that_user(vltava):
     producers = {}
     for user in ["bi", "bi2"]:
         vltava.add_team(user)
         producers[user] = Producer(vltava.login(user))
         assert not write_everywhere(producers[user], f"{user}.events", 3)
-    assert "stay open" in vltava.script("users delete bi") + vltava.script("users delete bi2")
-    assert not write_everywhere(producers["bi"], "bi.events", 3)
-
-    # bi2 can no longer authenticate, so its records show that its connections have survived.
-    said = vltava.script("users delete bi --disconnect --json")
-    assert json.JSONDecoder().raw_decode(said)[0]["closed_connections"] >= 3
-    assert "the user leaves behind" in said
+    assert "the user leaves behind" in vltava.script("users delete bi")
     assert not write_everywhere(producers["bi2"], "bi2.events", 3)
+    assert "all connections are closed" in vltava.script("users delete bi2 --disconnect")
     for partition in range(3):
         producers["bi"].produce("bi.events", b"x", partition=partition)
     assert producers["bi"].flush(1) == 3

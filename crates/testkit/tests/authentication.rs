@@ -113,7 +113,7 @@ async fn plain_users_are_added_and_removed_at_run_time() {
     let answer = Client::login(broker.sasl_address(), "admin").await.ask(1, &request).await;
     assert_eq!(answer.responses[0].error_code, 0, "{answer:?}");
     assert!(gets_in(&broker, "carol").await && !gets_in(&broker, "alice").await);
-    assert!(can_ask(&mut alice).await, "who is logged in stays so");
+    assert!(!can_ask(&mut alice).await, "a removed user loses its connections");
     let broker = broker.restart().await;
     assert!(gets_in(&broker, "carol").await && !gets_in(&broker, "alice").await);
 }
@@ -153,6 +153,38 @@ async fn scram_credentials_are_created_used_and_deleted() {
     assert_eq!(answer.results[0].error_code, 0);
     let mut client = Client::connect(broker.sasl_address()).await;
     assert_ne!(scram(&mut client, "SCRAM-SHA-256", "sam", "one").await.error_code, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleted_user_loses_its_connections_and_the_exchanges_that_it_has_begun() {
+    testkit::simulate();
+    let broker = TestBroker::secured_with(&[QUICK, NO_LOGIN_TIMEOUT, ("super.users", "User:admin;User:sam")]).await;
+    let mut admin = Client::login(broker.sasl_address(), "admin").await;
+    let upsertions = ["sam", "tom"].map(|user| upsertion(user, ScramHash::Sha256, "one")).into();
+    admin.ask(0, &AlterUserScramCredentialsRequest { upsertions, ..Default::default() }).await;
+    let login = async |user| {
+        let mut client = Client::connect(broker.sasl_address()).await;
+        assert_eq!(scram(&mut client, "SCRAM-SHA-256", user, "one").await.error_code, 0);
+        client
+    };
+    let (mut idle, mut caller, mut tom) = (login("sam").await, login("sam").await, login("tom").await);
+    let mut slow = Client::connect(broker.sasl_address()).await;
+    handshake(&mut slow, "SCRAM-SHA-256").await;
+    let mut exchange = ScramClient::new(ScramHash::Sha256, "sam", "one", "a-nonce-of-a-test");
+    let challenge = token(&mut slow, exchange.first()).await;
+
+    let request = AlterUserScramCredentialsRequest {
+        deletions: vec![Deletion { name: "sam".into(), mechanism: 1, ..Default::default() }],
+        upsertions: vec![upsertion("tom", ScramHash::Sha256, "two")],
+        ..Default::default()
+    };
+    let response = caller.ask(0, &request).await;
+    assert!(response.results.iter().all(|result| result.error_code == 0), "{response:?}");
+
+    assert!(!can_ask(&mut idle).await && !can_ask(&mut caller).await);
+    let proof = exchange.prove(&challenge.auth_bytes).expect("a challenge");
+    assert_eq!(code(token(&mut slow, proof).await.error_code), ErrorCode::SaslAuthenticationFailed);
+    assert!(can_ask(&mut tom).await, "a new password closes no connection");
 }
 
 /// The salt and the iterations that the broker returns for a user.

@@ -9,12 +9,15 @@ use security::sasl::{ScramClient, ScramHash};
 use security::{Operation, ResourceType};
 use testkit::{Client, TestBroker};
 use types::ErrorCode;
+use wire::alter_user_scram_credentials_request::Deletion;
 use wire::create_delegation_token_request::Renewer;
 use wire::{
-    CreateDelegationTokenRequest, CreateDelegationTokenResponse, DescribeDelegationTokenRequest,
-    ExpireDelegationTokenRequest, RenewDelegationTokenRequest, SaslAuthenticateRequest, SaslAuthenticateResponse,
-    SaslHandshakeRequest,
+    AlterUserScramCredentialsRequest, CreateDelegationTokenRequest, CreateDelegationTokenResponse,
+    DescribeDelegationTokenRequest, ExpireDelegationTokenRequest, MetadataRequest, RenewDelegationTokenRequest,
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
 };
+
+use crate::authentication::upsertion;
 
 const KEY: (&str, &str) = ("delegation.token.secret.key", "the-key-of-the-nodes");
 
@@ -81,6 +84,32 @@ async fn a_token_authenticates_as_its_owner_until_it_expires() {
     assert_eq!(code(alice.ask(2, &end).await.error_code), ErrorCode::DelegationTokenNotFound);
     let (_, answer) = login(&broker, &token.token_id, &token.hmac).await;
     assert_eq!(code(answer.error_code), ErrorCode::SaslAuthenticationFailed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn user_loses_its_tokens_and_their_connections_with_its_last_credential() {
+    testkit::simulate();
+    let broker = TestBroker::secured_with(&[KEY]).await;
+    let mut admin = Client::login(broker.sasl_address(), "admin").await;
+    let hashes = [ScramHash::Sha256, ScramHash::Sha512];
+    for hash in hashes {
+        let upsertions = vec![upsertion("alice", hash, "one")];
+        admin.ask(0, &AlterUserScramCredentialsRequest { upsertions, ..Default::default() }).await;
+    }
+    broker.allow("alice", Operation::CreateTokens, ResourceType::User, "User:carol").await;
+    let owned = create(&mut admin, Some("alice")).await;
+    create(&mut Client::login(broker.sasl_address(), "alice").await, Some("carol")).await;
+    let other = create(&mut admin, Some("carol")).await;
+    let (mut by_owned, _) = login(&broker, &owned.token_id, &owned.hmac).await;
+    let (mut by_other, _) = login(&broker, &other.token_id, &other.hmac).await;
+
+    for (hash, remaining) in hashes.into_iter().zip([3, 1]) {
+        let deletions = vec![Deletion { name: "alice".into(), mechanism: hash.code(), ..Default::default() }];
+        let response = admin.ask(0, &AlterUserScramCredentialsRequest { deletions, ..Default::default() }).await;
+        assert_eq!((response.results[0].error_code, described(&mut admin).await.len()), (0, remaining));
+    }
+    assert!(by_owned.try_ask(9, &MetadataRequest::default()).await.is_err());
+    by_other.ask(9, &MetadataRequest::default()).await;
 }
 
 #[tokio::test(start_paused = true)]

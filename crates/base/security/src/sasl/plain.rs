@@ -31,6 +31,11 @@ impl PlainUsers {
         PlainUsers(digests.collect())
     }
 
+    /// Whether the user exists. This is for a client that has authenticated, because its time depends on the result.
+    pub fn contains(&self, user: &str) -> bool {
+        self.0.contains_key(user)
+    }
+
     /// Whether the password is valid for the user. The check takes the same time for an unknown user.
     fn is_valid_password(&self, user: &str, password: &[u8]) -> bool {
         let given = digest_of(password);

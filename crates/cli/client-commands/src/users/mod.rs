@@ -82,11 +82,11 @@ struct Set {
     disconnect: bool,
 }
 
-/// Delete a user's credentials, and list what the user leaves behind.
+/// Delete a user with its connections and delegation tokens, and list what it leaves behind.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   vltava users delete alice
-  vltava users delete alice --disconnect       also closes the user's connections
+  vltava users delete alice --disconnect       fails unless each broker confirms that no connection is left
   vltava users delete alice --mechanism SCRAM-SHA-256")]
 struct Delete {
     /// The user.
@@ -95,7 +95,7 @@ struct Delete {
     /// Only the credential for this mechanism; may be repeated [default: all of the user's credentials].
     #[arg(long, value_name = "MECHANISM", value_parser = mechanism)]
     mechanism: Vec<ScramMechanism>,
-    /// Close the user's connections to all brokers, also if the credentials were deleted before.
+    /// Let each broker confirm that the user has no connection left, also none with a certificate or an OAuth token.
     #[arg(long, conflicts_with = "mechanism")]
     disconnect: bool,
 }
@@ -236,7 +236,10 @@ impl Set {
         if let Some(settings) = settings {
             let new = NewPassword { user: &self.user, password: &password, mechanisms: &self.mechanism };
             match new.close_connections(&admin, &settings).await {
-                Ok(result) => report_closed(&mut report, &self.user, &result),
+                Ok(result) => {
+                    report.line(format!("user {}: closed {}", self.user, counted(result.closed, "connection")));
+                    report_remaining(&mut report, &self.user, &result);
+                }
                 // `refuse` records a failure that the command itself has found.
                 Err(failure) => report.refuse("connections of", &self.user, failure),
             }
@@ -273,10 +276,6 @@ impl Delete {
         crate::ownership::warn_of_conflict(admin, crate::ownership::USER, &format!("User:{}", self.user), remedy).await;
         if self.disconnect {
             self.close_connections(admin, &mut report).await;
-        } else if self.mechanism.is_empty() {
-            terminal::note("the user's open connections stay open; to close them, run this again with --disconnect");
-        } else {
-            terminal::note("the user's open connections stay open");
         }
         // A user that loses only some mechanisms may still exist, so nothing counts as left behind.
         if self.mechanism.is_empty() {
@@ -324,7 +323,11 @@ impl Delete {
     async fn close_connections(&self, admin: &Admin, report: &mut Report) -> u64 {
         match activity::disconnect::user(admin, &self.user).await {
             Ok(result) => {
-                report_closed(report, &self.user, &result);
+                // The count would lack the connections that the deletion itself has closed.
+                if result.remaining.is_empty() {
+                    report.line(format!("user {}: all connections are closed", self.user));
+                }
+                report_remaining(report, &self.user, &result);
                 result.closed
             }
             Err(error) => {
@@ -335,9 +338,8 @@ impl Delete {
     }
 }
 
-/// Adds the number of closed connections, and a failure for each reason why others may still be open.
-fn report_closed(report: &mut Report, user: &str, result: &Disconnected) {
-    report.line(format!("user {user}: closed {}", counted(result.closed, "connection")));
+/// Adds the number of closed connections to the JSON, and a failure for each reason why others may still be open.
+fn report_remaining(report: &mut Report, user: &str, result: &Disconnected) {
     report.set("closed_connections", result.closed);
     for reason in result.remaining.iter() {
         report.refuse("connections of", user, reason);

@@ -3,7 +3,9 @@
 //!
 //! A token authenticates as its owner until it expires, and can be renewed up to its maximum lifetime. The controller
 //! never sees its secret: the caller has already looked up the token's id. The rules are those of Kafka's
-//! `DelegationTokenControlManager`.
+//! `DelegationTokenControlManager`, except that a deleted SCRAM user loses its tokens.
+
+use std::collections::BTreeSet;
 
 use internal_records::{DelegationTokenRecord, MetadataRecord, RemoveDelegationTokenRecord};
 use state_machine::Now;
@@ -149,6 +151,20 @@ fn extend(draft: &mut Draft<'_>, record: DelegationTokenRecord, until_ms: Timest
     let expires_ms = record.max_timestamp.min(until_ms);
     draft.push(MetadataRecord::DelegationToken(DelegationTokenRecord { expiration_timestamp: expires_ms, ..record }));
     expires_ms
+}
+
+/// Removes the tokens that these users own, and those that they have requested for others, whose secrets they know too.
+pub(super) fn remove_all_of(draft: &mut Draft<'_>, users: &BTreeSet<&str>) {
+    if users.is_empty() {
+        return;
+    }
+    let is_listed = |principal: &Str| principal.strip_prefix("User:").is_some_and(|user| users.contains(user));
+    let tokens = draft.image().delegation_tokens().iter().map(|(_, token)| &token.0);
+    let theirs = tokens.filter(|token| is_listed(&token.owner) || is_listed(&token.requester));
+    let ids: Vec<Str> = theirs.map(|token| token.token_id.clone()).collect();
+    for id in ids {
+        remove(draft, id);
+    }
 }
 
 fn remove(draft: &mut Draft<'_>, token_id: Str) {

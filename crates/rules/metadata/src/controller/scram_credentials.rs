@@ -5,6 +5,7 @@
 //!
 //! Vltava adds the rotation: an update that keeps the replaced keys valid for some time, in tagged fields of the new
 //! record. Every other update writes a record without them, so that only its own password is valid.
+//! And a user that loses its last credential loses its delegation tokens too.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,6 +16,7 @@ use security::sasl::{MAX_ITERATIONS, MIN_ITERATIONS, ScramCredential, ScramHash}
 use state_machine::Now;
 use types::{ErrorCode, Str, TimestampMs};
 
+use super::delegation_tokens;
 use super::draft::Draft;
 use crate::Refusal;
 use crate::image::ScramKey;
@@ -89,12 +91,27 @@ pub(super) fn alter(draft: &mut Draft<'_>, now: Now, command: AlterScramCredenti
         }
     }
 
+    // The tokens go first. If a failover keeps only some of the records, the user still exists and can be deleted again.
+    let deleted = users.values().filter_map(|change| match change {
+        Ok(Change::Delete(key)) if is_last_credential(draft, key) => Some(key.user.as_str()),
+        _ => None,
+    });
+    let deleted = deleted.collect();
+    delegation_tokens::remove_all_of(draft, &deleted);
+
     let mut results = Vec::with_capacity(users.len());
     for (user, change) in users {
         let result = change.and_then(|change| write(draft, now.wall_ms, change));
         results.push(AlteredScramUser { user, result });
     }
     results
+}
+
+/// Whether the user has no credential for another mechanism.
+fn is_last_credential(draft: &Draft<'_>, key: &ScramKey) -> bool {
+    let mechanisms = [ScramHash::Sha256, ScramHash::Sha512].map(ScramHash::code);
+    let mut others = mechanisms.into_iter().filter(|mechanism| *mechanism != key.mechanism);
+    others.all(|mechanism| draft.image().scram_credentials().get(&ScramKey { mechanism, ..key.clone() }).is_none())
 }
 
 /// Validates one change against the metadata version and the stored credentials.

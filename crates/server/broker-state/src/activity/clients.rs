@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicI64, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use metadata::ClusterImage;
 use parking_lot::Mutex;
 use types::{NO_TIMESTAMP, SharedSort, Str, TimestampMs};
 use wire::Api;
@@ -29,6 +30,12 @@ pub trait Connected: Send + Sync {
 
     /// The id of the SCRAM password with which it has authenticated. `None` after any other authentication.
     fn password_id(&self) -> Option<u64>;
+
+    /// Whether the credential with which it has authenticated has been deleted.
+    fn has_lost_credential(&self, image: &ClusterImage) -> bool;
+
+    /// Rejects its further requests, unless it authenticates again.
+    fn end_session(&self);
 }
 
 /// The connections by their ids. `max.connections` and the open file limit bound their number.
@@ -58,6 +65,13 @@ impl Clients {
         let connections = self.0.lock().clone();
         let own = |connection: Arc<dyn Connected>| connection.is_of(principal).then(|| connection.client())?;
         connections.into_iter().filter_map(|(id, connection)| Some((id, own(connection.upgrade()?)?))).collect()
+    }
+
+    /// The connections whose credentials have been deleted, by id.
+    pub fn without_credentials(&self, image: &ClusterImage) -> Vec<(u64, Arc<dyn Connected>)> {
+        let connections = self.0.lock().clone();
+        let open = connections.into_iter().filter_map(|(id, connection)| Some((id, connection.upgrade()?)));
+        open.filter(|(_, connection)| connection.has_lost_credential(image)).collect()
     }
 
     /// The connections whose SCRAM password is selected, each with that password's id.

@@ -133,8 +133,7 @@ impl ListenerSecurity {
         Ok(())
     }
 
-    /// Applies the settings that can change at run time: TLS, Kerberos and the PLAIN users. Authenticated connections
-    /// stay authenticated. Blocks on disk I/O.
+    /// Applies the settings that can change at run time: TLS, Kerberos and the PLAIN users. Blocks on disk I/O.
     pub fn take_up(&self, settings: &Arc<Settings>) {
         // This precedes the reload of TLS. Otherwise a certificate that only the new trust store accepts could be taken
         // for one from the cluster's CA.
@@ -213,6 +212,10 @@ impl ListenerSecurity {
     /// The mechanism of this name, if it is enabled here.
     pub(super) fn mechanism(&self, name: &str) -> Option<Mechanism> {
         Mechanism::parse(name).filter(|mechanism| self.mechanisms.iter().any(|enabled| enabled.mechanism == *mechanism))
+    }
+
+    pub(super) fn has_plain_user(&self, user: &str) -> bool {
+        self.plain_users.load().contains(user)
     }
 
     /// The session lifetime for this mechanism; `None` if it is unlimited.

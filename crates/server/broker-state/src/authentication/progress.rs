@@ -5,11 +5,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use kerberos::{Rejection, ServerStep};
+use metadata::ClusterImage;
+use metadata::image::ScramKey;
 use observe::RateLimitedLog;
 use parking_lot::Mutex;
 use security::Principal;
 use security::jwt::{Accepted, TokenError};
 use security::sasl::{Mechanism, SaslServer, ScramHash, ScramName, ScramPasswords, Step, VerifiedPassword};
+use types::Str;
 
 use super::ListenerSecurity;
 use super::gssapi::GssapiExchange;
@@ -49,6 +52,8 @@ enum Phase {
         since: Duration,
         /// Present after SCRAM.
         password: Option<VerifiedPassword>,
+        /// Present after an authentication with a delegation token.
+        token_id: Option<Str>,
     },
     Failed,
 }
@@ -75,6 +80,8 @@ struct Login {
     mechanism: Mechanism,
     /// The remaining lifetime of the credential, if it expires.
     valid_for: Option<Duration>,
+    /// Present if the credential is a delegation token.
+    token_id: Option<Str>,
 }
 
 #[derive(Debug)]
@@ -166,7 +173,7 @@ impl Authentication {
             let next = match security.principal_of(certificate) {
                 Ok(principal) => {
                     authentication.principal.get_or_init(|| principal);
-                    Phase::Open { mechanism: None, since: now, password: None }
+                    Phase::Open { mechanism: None, since: now, password: None, token_id: None }
                 }
                 Err(reason) => {
                     static LINE: RateLimitedLog = RateLimitedLog::new();
@@ -224,6 +231,35 @@ impl Authentication {
     pub fn has_expired(&self, now: Duration) -> bool {
         let expires_us = self.expires_us.load(Ordering::Acquire);
         expires_us != NEVER && micros(now) >= expires_us
+    }
+
+    /// Whether the SCRAM credential, the delegation token or the PLAIN user of the latest authentication has been
+    /// deleted. A credential that has only got a new password still exists.
+    pub fn has_lost_credential(&self, security: &ListenerSecurity, image: &ClusterImage) -> bool {
+        let phase = self.phase.lock();
+        let (Phase::Open { mechanism, token_id, .. }, Some(principal)) = (&*phase, self.principal()) else {
+            return false;
+        };
+        match (token_id, mechanism) {
+            (Some(id), _) => !image.delegation_tokens().contains_key(id),
+            (None, Some(Mechanism::Scram(hash))) => !image
+                .scram_credentials()
+                .contains_key(&ScramKey { user: principal.name().into(), mechanism: hash.code() }),
+            (None, Some(Mechanism::Plain)) => !security.has_plain_user(principal.name()),
+            // The cluster does not store the other credentials.
+            (None, Some(Mechanism::OAuthBearer | Mechanism::Gssapi | Mechanism::AwsMskIam) | None) => false,
+        }
+    }
+
+    /// Lets the session expire now. Requests that have started still complete.
+    pub fn end_session(&self) {
+        self.expires_us.store(0, Ordering::Release);
+    }
+
+    /// Fails an authentication that has just succeeded, although its credential was deleted during the exchange.
+    pub fn reject_deleted(&self) -> Heard {
+        let told = "Authentication failed: the credential has been deleted".to_owned();
+        self.reject(&mut self.phase.lock(), told.clone(), told)
     }
 
     /// Handles a SaslHandshake request of this `version` for the mechanism `name`.
@@ -327,14 +363,15 @@ impl Authentication {
             // This `token` is the server's last one, and `valid_for` is the remaining lifetime of the credential.
             Ok(Step::Done { token, user, by_token: false, valid_for }) => {
                 self.by_token.store(false, Ordering::Release);
-                let login = Login { principal: Principal::user(&user), mechanism, valid_for };
+                let login = Login { principal: Principal::user(&user), mechanism, valid_for, token_id: None };
                 self.admit(&mut phase, security, token, login, now)
             }
             // With a delegation token, `user` is the token's id, and the connection acts as the token's owner.
             Ok(Step::Done { token, user, by_token: true, .. }) => match owner(&user) {
                 Some(TokenOwner { principal, valid_for }) => {
                     self.by_token.store(true, Ordering::Release);
-                    let login = Login { principal, mechanism, valid_for: Some(valid_for) };
+                    let token_id = Some(user.as_str().into());
+                    let login = Login { principal, mechanism, valid_for: Some(valid_for), token_id };
                     self.admit(&mut phase, security, token, login, now)
                 }
                 None => {
@@ -372,7 +409,7 @@ impl Authentication {
             Some(Ok(ServerStep::Challenge(token))) => Heard::Challenge(token),
             // As in Kafka, the session does not end with the ticket.
             Some(Ok(ServerStep::Done(user))) => {
-                let login = Login { principal: Principal::user(&user), mechanism, valid_for: None };
+                let login = Login { principal: Principal::user(&user), mechanism, valid_for: None, token_id: None };
                 let no_final_token = Vec::new();
                 self.admit(phase, security, no_final_token, login, now)
             }
@@ -408,7 +445,7 @@ impl Authentication {
         login: Login,
         now: Duration,
     ) -> Heard {
-        let Login { principal, mechanism, valid_for } = login;
+        let Login { principal, mechanism, valid_for, token_id } = login;
         // A name with `O=vltava-system` is reserved for the certificates of the cluster's own CA, so no SASL user may
         // have it.
         if security.reserved_names().is_some() && security::is_reserved_name(principal.name()) {
@@ -430,7 +467,7 @@ impl Authentication {
         let lifetime = shorter(security.lifetime(mechanism), valid_for);
         let expires_us = lifetime.map_or(NEVER, |lifetime| micros(now.saturating_add(lifetime)));
         self.expires_us.store(expires_us, Ordering::Release);
-        self.enter(phase, Phase::Open { mechanism: Some(mechanism), since: now, password });
+        self.enter(phase, Phase::Open { mechanism: Some(mechanism), since: now, password, token_id });
         Heard::Done { token, lifetime }
     }
 

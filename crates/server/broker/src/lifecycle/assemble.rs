@@ -56,7 +56,7 @@ use types::{NO_TIMESTAMP, Uuid};
 use super::start::{ServerOptions, StartError};
 use super::{identity, open, preflight};
 use crate::config_rules::KeyTable;
-use crate::publish::{MirrorGuard, Publisher, ReplicaPublisher};
+use crate::publish::{DeletedCredentials, MirrorGuard, Publisher, ReplicaPublisher};
 
 /// An assembled node, and the parts that its start runs.
 pub struct Assembled {
@@ -450,6 +450,10 @@ fn publisher(
         authorization: node.authorization.clone(),
         listener_security: node.listener_security.clone(),
         tokens: node.tokens.clone(),
+        deleted_credentials: DeletedCredentials {
+            clients: node.activity.clients.clone(),
+            connections: node.memory.connections.clone(),
+        },
         quotas: node.quotas.clone(),
         connections: node.connections.clone(),
         mirror_guard,

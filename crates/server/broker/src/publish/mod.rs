@@ -7,10 +7,12 @@
 //! The *driver* is the loop that runs the quorum and commits the images. A *stray* is a log that belongs to no replica
 //! of this broker.
 
+mod deleted_credentials;
 mod mirror_guard;
 mod replicas;
 mod topic_config;
 
+pub(crate) use deleted_credentials::DeletedCredentials;
 pub(crate) use mirror_guard::MirrorGuard;
 pub(crate) use replicas::ReplicaPublisher;
 
@@ -46,6 +48,7 @@ pub(crate) struct Publisher {
     pub(crate) authorization: Authorization,
     pub(crate) listener_security: Arc<[Arc<ListenerSecurity>]>,
     pub(crate) tokens: Arc<Tokens>,
+    pub(crate) deleted_credentials: DeletedCredentials,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) connections: Connections,
     pub(crate) mirror_guard: MirrorGuard,
@@ -96,6 +99,7 @@ impl Publisher {
         self.tokens.follow(&changes, &image);
         self.quotas.follow(&changes, &image);
         self.update_listeners(&changes, &before, &image);
+        self.deleted_credentials.follow(&changes, &image);
 
         // The incarnation id is new in each process, so the registration of an earlier one does not count.
         let is_registered = image.broker(self.node).is_some_and(|broker| broker.incarnation_id == self.incarnation_id);

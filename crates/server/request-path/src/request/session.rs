@@ -11,6 +11,7 @@ use broker_state::activity::{ClientUsage, Connected, Registration, shortened};
 use broker_state::authentication::{Authentication, ListenerSecurity};
 use broker_state::node::Node;
 use coordinators::share_partitions::ConnectionSessions;
+use metadata::ClusterImage;
 use net::ConnectionInfo;
 use parking_lot::Mutex;
 use replica_manager::fetch_sessions::KeptConsumer;
@@ -414,6 +415,14 @@ impl Connected for Session {
 
     fn password_id(&self) -> Option<u64> {
         self.authentication.password().map(|password| password.id)
+    }
+
+    fn has_lost_credential(&self, image: &ClusterImage) -> bool {
+        self.authentication.has_lost_credential(&self.security, image)
+    }
+
+    fn end_session(&self) {
+        self.authentication.end_session();
     }
 }
 

@@ -162,9 +162,8 @@ impl Page {
 
         let unchecked = self.user.iter().flat_map(User::mechanisms).filter(|mechanism| !checked.contains(mechanism));
         let set = |&mechanism| ScramChange::Set { mechanism, password: password.clone().into(), iterations };
-        // The admin client applies the changes from the last to the first. So the deletions come last, and the user
-        // always has a credential.
-        let changes: Vec<ScramChange> = unchecked.map(ScramChange::Delete).chain(checked.iter().map(set)).collect();
+        // The deletions come last, because a user without a credential would lose its delegation tokens.
+        let changes: Vec<ScramChange> = checked.iter().map(set).chain(unchecked.map(ScramChange::Delete)).collect();
         alter(context, name, changes, form).await
     }
 }
@@ -220,29 +219,13 @@ pub(super) async fn change_password(context: Context) -> Outcome {
     }
 }
 
-/// Deletes all credentials of the user, once that is confirmed by typing the name. Brokers keep the user's connections
-/// open, unless the form asks to close them.
+/// Deletes all credentials of the user, once that is confirmed by typing the name.
 pub(super) async fn delete(context: Context) -> Outcome {
     let user = User::named(&context).await?;
     let mut form = context.form();
     let changes = user.mechanisms().into_iter().map(ScramChange::Delete).collect();
     if form.confirm(&user.name) && alter(&context, &user.name, changes, &mut form).await? {
-        let done = format!("Deleted the user {}.", user.name);
-        if form.is_checked("disconnect") {
-            return disconnect(&context, &user.name, &done).await;
-        }
-        return context.redirect("security", &format!("{done} Its open connections stay open."));
+        return context.redirect("security", &format!("Deleted the user {}.", user.name));
     }
     Page::with_defaults(Some(user), form).respond(&context)
-}
-
-/// Closes a deleted user's connections. A failure is only a warning after the message `done`, because the deletion
-/// stands.
-async fn disconnect(context: &Context, name: &str, done: &str) -> Outcome {
-    let (closed, remaining) = match activity::disconnect::user(&context.admin(), name).await {
-        Ok(result) => (result.closed, result.remaining),
-        Err(error) => (0, vec![error.to_string()]),
-    };
-    let warnings: Vec<String> = remaining.iter().map(|reason| format!("Connections may be open: {reason}")).collect();
-    context.redirect_with("security", &format!("{done} Closed {}.", fmt::plural(closed, "connection")), &warnings)
 }

@@ -171,6 +171,11 @@ fn process_token(node: &Node, session: &Session, bytes: &[u8], now: Duration, ca
         Heard::RefusedByMechanism { reason, .. } if is_undecided => {
             Heard::Retry { reason: format!("{reason}; the signing keys cannot be loaded, so the client may retry") }
         }
+        // The exchange has read the credential in an earlier message. The publisher has closed only the connections
+        // that were open when it applied the deletion.
+        Heard::Done { .. } if session.has_lost_credential(&node.cluster.newest_image()) => {
+            session.authentication().reject_deleted()
+        }
         heard => heard,
     };
 
