@@ -227,6 +227,7 @@ def test_connect_reauthenticates_and_keeps_its_role_from_other_servers(aws, msk,
         **{f"producer.{key}": value for key, value in login.items()}, "http.authentication": "none",
         "config.providers": "file",
         "config.providers.file.class": "org.apache.kafka.common.config.provider.FileConfigProvider",
+        "config.providers.file.param.allowed.paths": folder,
     }), write_properties(folder / "source.properties", source | {"name": "lines"})]
     (folder / "connect-standalone.sh").symlink_to(VLTAVA)
     worker.command = [str(folder / "connect-standalone.sh"), *map(str, files)]

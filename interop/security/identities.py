@@ -149,6 +149,7 @@ class Platform:
             "tables": {"store.url": f"file://{self.folder}/lake", "topics": "orders", "table.commit.interval.ms": 1000},
             "connect": {"exactly.once.source.support": "enabled", "offset.storage.partitions": 1,
                         "status.storage.partitions": 1, "config.providers": "file",
+                        "config.providers.file.param.allowed.paths": self.folder,
                         "config.providers.file.class": "org.apache.kafka.common.config.provider.FileConfigProvider"},
         }
         clients = {"bootstrap.servers": self.services, "schema.registry.url": self.urls["registry"]}

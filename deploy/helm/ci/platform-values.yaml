@@ -15,5 +15,6 @@ connect:
     exactly.once.source.support: enabled
     config.providers: env
     config.providers.env.class: org.apache.kafka.common.config.provider.EnvVarConfigProvider
+    config.providers.env.param.allowlist.pattern: SHOP_PASSWORD
   extraEnv:
     - {name: SHOP_PASSWORD, valueFrom: {secretKeyRef: {name: shop, key: password}}}

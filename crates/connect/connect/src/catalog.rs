@@ -45,7 +45,7 @@ impl Catalog {
             plugins: Arc::new(plugins),
             files: Arc::new(files),
             settings: config.tasks.clone(),
-            providers: Providers::new(properties, &config.private_files()),
+            providers: Providers::new(properties, &config.private_files()).for_connectors(&config.trusted_connectors),
         })
     }
 

@@ -122,12 +122,6 @@ impl Catalog {
         rules.ineffective.extend(ineffective_own.into_iter().map(|error| (error.key, scrub(&error.message))));
         rules.defined.extend(keys);
         rules.read.extend(description.other_keys);
-        // An override that would send a secret of the worker to another server gets a warning. If the operator
-        // restricts the servers, it is an error instead.
-        if !self.settings.restricts_secrets() {
-            let secrets = Client::ALL.map(|client| self.settings.check_inherited_secret(client, given).err());
-            rules.ineffective.extend(secrets.into_iter().flatten().map(|error| (error.key, scrub(&error.message))));
-        }
         rules.check(given)
     }
 

@@ -18,6 +18,9 @@ pub(crate) struct Providers {
     /// The keys `config.providers*`.
     settings: Vec<(String, String)>,
     denied: Vec<PathBuf>,
+    /// For connectors: the configurations that the operator has written. Any other placeholder needs a provider with
+    /// an allow list. `None` for the worker's own keys.
+    trusted: Option<Vec<String>>,
 }
 
 impl Providers {
@@ -25,7 +28,12 @@ impl Providers {
     pub(crate) fn new(worker: &Properties, denied: &[PathBuf]) -> Providers {
         let settings = worker.iter().filter(|(key, _)| config::is_about_providers(key));
         let settings = settings.map(|(key, value)| (key.clone(), value.clone())).collect();
-        Providers { settings, denied: denied.iter().cloned().chain([PROCESS_FILES.into()]).collect() }
+        Providers { settings, denied: denied.iter().cloned().chain([PROCESS_FILES.into()]).collect(), trusted: None }
+    }
+
+    /// Limits the providers to their allow lists, except for the placeholders in the `trusted` configurations.
+    pub(crate) fn for_connectors(self, trusted: &[String]) -> Providers {
+        Providers { trusted: Some(trusted.to_vec()), ..self }
     }
 
     /// Replaces the placeholders in `config`, and adds their values to `secrets`.
@@ -74,6 +82,7 @@ impl Providers {
         let mut resolved = String::new();
         for piece in value.split_inclusive('}') {
             let (text, placeholder) = piece.split_at(piece.rfind("${").unwrap_or(piece.len()));
+            self.check_allow_list(placeholder)?;
             let found = self.look_up(placeholder)?;
             if found != placeholder {
                 secrets.add(&found);
@@ -81,6 +90,27 @@ impl Providers {
             resolved.extend([text, &found]);
         }
         Ok(resolved)
+    }
+
+    /// Fails if a connector would use a provider that can read every file or variable of the worker.
+    fn check_allow_list(&self, placeholder: &str) -> Result<(), String> {
+        let Some(trusted) = &self.trusted else { return Ok(()) };
+        let Some((name, _)) = placeholder.strip_prefix("${").and_then(|rest| rest.split_once(':')) else {
+            return Ok(());
+        };
+        let setting = |suffix: &str| {
+            let key = format!("config.providers.{name}.{suffix}");
+            self.settings.iter().find(|(known, value)| *known == key && !value.trim().is_empty())
+        };
+        let Some((_, class)) = setting("class") else { return Ok(()) };
+        let list = if class.contains("EnvVar") { "param.allowlist.pattern" } else { "param.allowed.paths" };
+        if setting(list).is_some() || trusted.iter().any(|config| config.contains(placeholder)) {
+            return Ok(());
+        }
+        Err(format!(
+            "connectors may use a config provider only within its allow list; set `config.providers.{name}.{list}` in \
+             the worker's properties"
+        ))
     }
 
     /// The value of one placeholder. One without a provider stays as it is, as in Apache's worker.

@@ -82,6 +82,9 @@ pub struct WorkerConfig {
     /// Values of `sasl.jaas.config` with which connectors may use the default keytab or ticket cache, besides the
     /// worker's own.
     pub connector_logins: Vec<String>,
+    /// The configurations of the connectors that the operator starts with the worker, as text. Their placeholders need
+    /// no allow list of their config provider.
+    pub trusted_connectors: Vec<String>,
     /// Whether connectors may use the standard input and output of the process. The default is true.
     pub allows_standard_streams: bool,
     /// The loggers that `/admin/loggers` shows and changes.
@@ -271,6 +274,7 @@ impl WorkerConfig {
             denied_paths,
             connector_key_files: Vec::new(),
             connector_logins: Vec::new(),
+            trusted_connectors: Vec::new(),
             allows_standard_streams: true,
             loggers,
             metrics,

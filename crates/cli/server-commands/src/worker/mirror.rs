@@ -63,6 +63,7 @@ fn configure(file: &Path, flow: &MirrorWorker, loggers: &Loggers) -> Result<Work
     config.connector_key_files = flow.key_files();
     let logins = flow.connectors.iter().flatten().filter(|(key, _)| key.ends_with("sasl.jaas.config"));
     config.connector_logins = logins.map(|(_, text)| text.clone()).collect();
+    config.trusted_connectors = flow.connectors.iter().map(|connector| json!(connector).to_string()).collect();
     Ok(config)
 }
 

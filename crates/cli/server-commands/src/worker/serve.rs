@@ -73,6 +73,7 @@ impl Serve {
 
         // Connectors must not read the connector files of the command line, which may contain secrets.
         config.denied_paths.extend(self.connectors.iter().cloned());
+        config.trusted_connectors = connectors.iter().map(|(_, connector)| connector.to_string()).collect();
         // Without `--log` and without a file, a worker on a terminal logs only warnings.
         config.loggers = Loggers::start(service::log_filter::choose(self.log.as_deref(), self.file.is_some()))?;
         let no_busy_polling = Duration::ZERO;

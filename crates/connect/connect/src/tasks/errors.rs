@@ -314,7 +314,9 @@ impl ErrorHandler {
         let context = self.context(failure, bad);
         let context: Vec<_> = context.iter().map(|(name, text)| (name.as_str(), Some(text.as_bytes()))).collect();
         let mut headers: Vec<_> = letter.headers.iter().map(|(name, value)| (&**name, value.as_deref())).collect();
-        headers.extend(context.iter().filter(|_| queue.has_context));
+        // The source topic is always named, because the console masks a dead letter by the rules of that topic.
+        let is_topic = |name: &str| name.strip_prefix(HEADER_PREFIX) == Some("topic");
+        headers.extend(context.iter().filter(|(name, _)| queue.has_context || is_topic(name)));
         // The broker may have rejected the record for its timestamp, and would reject the dead letter too.
         let timestamp_ms = letter.timestamp_ms.filter(|_| !matches!(failure.stage, Stage::Produce));
         let empty = ProducerRecord { timestamp_ms, ..ProducerRecord::to(&queue.topic) };

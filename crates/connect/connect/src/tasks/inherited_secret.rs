@@ -1,7 +1,6 @@
-//! Finds a connector's client that would authenticate to other brokers with the worker's password, client secret or token.
+//! Rejects a connector's client that would take the worker's password, client secret or token to other brokers.
 //!
-//! Apache Kafka allows that, and it is how a connector reaches a second cluster that has the same users. So it is only
-//! a warning until the operator sets the list of servers.
+//! Apache Kafka allows that. For a second cluster that has the same users, the operator lists its servers.
 
 use connect_api::{ConfigError, Properties};
 use vltava_client::config::{ProcessLogin, with_java_names};
@@ -15,11 +14,6 @@ const PASSWORD_KEYS: &[&str] = &[JAAS, "sasl.password"];
 const BEARER_KEYS: &[&str] = &["sasl.oauthbearer.token", "sasl.oauthbearer.client.credentials.client.secret", JAAS];
 
 impl TaskSettings {
-    /// Whether an inherited secret for an unlisted server is an error.
-    pub fn restricts_secrets(&self) -> bool {
-        self.worker.contains_key(SERVERS_KEY)
-    }
-
     /// Fails if an override would take a secret of the worker to an unlisted server: one that is neither the worker's
     /// own nor listed under `SERVERS_KEY`. `client` is the connector's producer, consumer or admin client.
     pub fn check_inherited_secret(&self, client: Client, connector: &Properties) -> Result<(), ConfigError> {

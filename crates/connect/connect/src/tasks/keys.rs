@@ -214,8 +214,7 @@ fn check_login(
     properties: &Properties,
 ) -> Result<(), ConfigError> {
     files.check_login(&format!("{}override.", client.prefix()), &settings.client_properties(client, properties))?;
-    // Unless the operator lists the allowed servers, an inherited password or token is only a warning.
-    if settings.restricts_secrets() { settings.check_inherited_secret(client, properties) } else { Ok(()) }
+    settings.check_inherited_secret(client, properties)
 }
 
 /// Checks only the files and the logins that the overrides would use. Unlike `check_overrides`, it ignores the

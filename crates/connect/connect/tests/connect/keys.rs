@@ -51,8 +51,9 @@ async fn validation_creation_and_status_report_each_key_without_effect() {
 async fn secret_whose_file_ends_with_a_line_break_gets_a_warning() {
     let (broker, directory) = (broker().await, tempfile::tempdir().unwrap());
     let class = "org.apache.kafka.common.config.provider.DirectoryConfigProvider";
-    let api =
-        Api::joined(broker.address(), &[("config.providers", "dir"), ("config.providers.dir.class", class)]).await;
+    let allowed = ("config.providers.dir.param.allowed.paths", directory.path().to_str().unwrap());
+    let set = [("config.providers", "dir"), ("config.providers.dir.class", class), allowed];
+    let api = Api::joined(broker.address(), &set).await;
     let config = counter(json!({"name": "c", "pin": format!("${{dir:{}:pin}}", directory.path().display())}));
     for (content, is_warning) in [("4711\n", true), ("4711", false), ("two\nlines\n", false)] {
         tokio::fs::write(directory.path().join("pin"), content).await.unwrap();
@@ -63,7 +64,7 @@ async fn secret_whose_file_ends_with_a_line_break_gets_a_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn workers_password_for_another_server_is_a_warning_or_with_a_list_an_error() {
+async fn workers_password_for_another_server_is_an_error_unless_that_is_listed() {
     let broker = broker().await;
     let (key, other) = ("producer.override.bootstrap.servers", format!("localhost:{}", broker.address().port()));
     let login = [
@@ -71,14 +72,14 @@ async fn workers_password_for_another_server_is_a_warning_or_with_a_list_an_erro
         ("producer.sasl.mechanism", "PLAIN"),
         ("producer.sasl.jaas.config", "PlainLoginModule required username=worker password=hunter2;"),
     ];
-    for (list, is_warning, errors) in [(None, true, 0), (Some(""), false, 1), (Some("localhost"), false, 0)] {
+    for (list, errors) in [(None, 1), (Some("localhost"), 0)] {
         let set: Vec<_> = login.into_iter().chain(list.map(|it| ("vltava.allowed.login.servers", it))).collect();
         let api = Api::joined(broker.address(), &set).await;
         let config = counter(json!({"name": "c", key: other}));
         let report = api.expect(200, "PUT /connector-plugins/Counter/config/validate", config).await;
-        assert_eq!((report["warnings"][key].is_string(), &report["error_count"]), (is_warning, &json!(errors)));
+        assert_eq!((report["warnings"][key].is_string(), &report["error_count"]), (false, &json!(errors)));
         let names_remedy = report.to_string().contains("set `producer.override.sasl.jaas.config`, or add that address");
-        assert_eq!(names_remedy, is_warning || errors > 0, "{report:#}");
+        assert_eq!(names_remedy, errors > 0, "{report:#}");
         api.worker.stop().await;
     }
 }

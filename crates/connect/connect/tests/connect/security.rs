@@ -137,6 +137,30 @@ async fn providers_read_only_allowed_files_and_never_show_their_values() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn provider_without_an_allow_list_serves_only_the_operators_placeholders() {
+    let (broker, directory) = (broker().await, tempfile::tempdir().unwrap());
+    let file = directory.path().join("values");
+    tokio::fs::write(&file, "one=1\ntwo=2\n").await.unwrap();
+    let placeholder = |key: &str| format!("${{file:{}:{key}}}", file.display());
+    let set = [
+        ("config.providers", "file,env"),
+        ("config.providers.file.class", "org.apache.kafka.common.config.provider.FileConfigProvider"),
+        ("config.providers.env.class", "org.apache.kafka.common.config.provider.EnvVarConfigProvider"),
+    ];
+    let mut config = config(Mode::Distributed, broker.address(), &set);
+    config.trusted_connectors.push(json!({"count": placeholder("one")}).to_string());
+    let api = Api::start(config).await;
+    api.until("/health", |health| health["status"] == "healthy").await;
+    for (value, key) in
+        [(placeholder("two"), "file.param.allowed.paths"), ("${env:PATH}".to_owned(), "env.param.allowlist.pattern")]
+    {
+        let error = api.expect(400, "PUT /connectors/c/config", counter(json!({"pin": value}))).await.to_string();
+        assert!(error.contains(&format!("set `config.providers.{key}`")), "{error}");
+    }
+    api.expect(201, "PUT /connectors/c/config", counter(json!({"count": placeholder("one")}))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn stores_in_a_login_module_follow_the_rules_for_files() {
     let (broker, directory) = (broker().await, tempfile::tempdir().unwrap());
     let api = Api::joined(broker.address(), &[]).await;

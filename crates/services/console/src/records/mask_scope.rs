@@ -1,7 +1,7 @@
 //! Decides which masking rules apply to a record: those of its topic, and those of the topic that it was copied from.
 //!
-//! A dead letter names its source in a header. Connect writes that header only on request, so the console also learns
-//! from the connectors' configurations which topics get their dead letters.
+//! A dead letter names its source in a header. Apache's Connect writes that header only on request, so the console also
+//! learns from the connectors' configurations which topics get their dead letters.
 
 use std::collections::{BTreeMap, BTreeSet};
 

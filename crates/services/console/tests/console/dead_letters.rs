@@ -228,6 +228,9 @@ async fn a_sinks_failure_leads_the_overview_and_masking_follows_into_its_errors_
     for topic in ["bare", "named"] {
         assert_eq!([shows_card(&plain, topic, 0).await, shows_card(&masked, topic, 0).await], [[true], [false]]);
     }
+    // This console knows no connector, as after their deletion and a restart.
+    let unaware = support::start(&broker.address().to_string(), &[RULE[0], RULE[1]]).await;
+    assert_eq!(shows_card(&unaware, "bare", 0).await, [false]);
     let letter = masked.json("/records/named/0/0").await["dead_letter"].clone();
     assert_eq!((&letter["connector"], &letter["cause"]), (&json!("named"), &json!("[hidden]")));
 }
