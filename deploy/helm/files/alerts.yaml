@@ -443,6 +443,17 @@ groups:
           details: '`vltava cluster conditions --name certificate-expiring` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/how-to/rotate-certificates.md'
 
+      - alert: VltavaListenerClosed
+        expr: |
+          instance:vltava_problem:unexplained{name="listener-closed"}
+        for: 2m
+        labels: {condition: listener-closed, severity: error}
+        annotations:
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''listener-closed''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}listener-closed on {{ $labels.instance }}{{ end }}'
+          description: 'A listener accepts no TLS connection, because the trust store that a dynamic config names cannot be loaded. Put the listener''s key store and trust store in place; the node loads them within 10 s, which `vltava cluster conditions --name listener-closed` shows. `vltava cluster conditions --name listener-closed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name listener-closed` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#listener-closed'
+
       - alert: VltavaRevocationListStale
         expr: |
           instance:vltava_problem:unexplained{name="revocation-list-stale"}
@@ -794,6 +805,18 @@ groups:
           description: 'Retention or DeleteRecords has removed records before a share group had finished them. `vltava cluster conditions --name share-records-deleted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name share-records-deleted` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#share-records-deleted'
+
+      - alert: VltavaShareRecordsSkipped
+        expr: |
+          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="share-records-skipped",problem!=""})
+          or instance:vltava_problem:unexplained{name="share-records-skipped",problem=""}
+        for: 0s
+        labels: {condition: share-records-skipped, severity: error}
+        annotations:
+          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''share-records-skipped''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}share-records-skipped on {{ $labels.instance }}{{ end }}'
+          description: 'A share group without a dead letter topic has skipped records after their last attempt. `vltava cluster conditions --name share-records-skipped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          details: '`vltava cluster conditions --name share-records-skipped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#share-records-skipped'
 
       - alert: VltavaShareWindowBlocked
         expr: |
@@ -1429,18 +1452,6 @@ groups:
           description: 'A REST proxy has just rejected requests with status 429. `vltava cluster conditions --name proxy-at-limit` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name proxy-at-limit` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#proxy-at-limit'
-
-      - alert: VltavaServiceOpen
-        expr: |
-          max by (namespace, job, cluster, problem) (instance:vltava_problem:unexplained{name="service-open",problem!=""})
-          or instance:vltava_problem:unexplained{name="service-open",problem=""}
-        for: 0s
-        labels: {condition: service-open, severity: error}
-        annotations:
-          summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''service-open''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}service-open on {{ $labels.instance }}{{ end }}'
-          description: 'The cluster has authentication or ACLs, but a service lets anyone on the network use its own permissions. Make the service authenticate its callers, or accept the risk by setting its key http.authentication=none; restart it, and run `vltava cluster conditions --name service-open`; if it runs in a node, stopping that can take partitions offline. `vltava cluster conditions --name service-open` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
-          details: '`vltava cluster conditions --name service-open` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
-          runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#service-open'
 
       - alert: VltavaServiceDenied
         expr: |

@@ -28,6 +28,10 @@ the arguments of `vltava acls add` that grant its roles. The defaults here apply
     {{- end -}}
   {{- end -}}
   {{- $_ := set $keys "listeners" (printf "%s://0.0.0.0:%d" (ternary "https" "http" $.Values.tls.enabled) $port) -}}
+  {{- /* While authentication is being turned on, the brokers' old listeners admit anyone too. */ -}}
+  {{- if and $.Values.auth.enabled (not $isApache) (not (hasPrefix "SASL" (first (include "vltava.listenerSets" $ | fromJson).all).protocol)) -}}
+    {{- $_ := set $keys "http.authentication" "none" -}}
+  {{- end -}}
   {{- if $.Values.tls.enabled -}}
     {{- if not (or $own.tlsSecretName $.Values.tls.certManager.issuerName) -}}
       {{- fail (printf "tls.secretName needs %s.tlsSecretName, a Secret with the certificate of its REST API" $section) -}}

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use rustls::ServerConfig;
-use rustls::server::{NoServerSessionStorage, ServerSessionMemoryCache, WebPkiClientVerifier};
+use rustls::server::{
+    NoServerSessionStorage, ResolvesServerCertUsingSni, ServerSessionMemoryCache, WebPkiClientVerifier,
+};
 use rustls::sign::SingleCertAndKey;
 
 use crate::trust::client_verifier;
@@ -94,5 +96,13 @@ impl Shared {
     /// Replaces the configuration for new connections.
     pub fn replace(&self, config: Arc<ServerConfig>) {
         self.0.store(config);
+    }
+
+    /// Makes every handshake fail until the next [`Shared::replace`].
+    pub fn close(&self) {
+        let mut config = ServerConfig::clone(&self.now());
+        // This resolver has no certificate, and rustls needs one even to resume a session.
+        config.cert_resolver = Arc::new(ResolvesServerCertUsingSni::new());
+        self.replace(Arc::new(config));
     }
 }

@@ -156,6 +156,16 @@ kinds! {
         .also_in_services()
         .private_cause();
 
+    /// A listener accepts no TLS connection, because the trust store that a dynamic config names [cannot be loaded](security.md#rotating-certificates).
+    LISTENER_CLOSED = Kind::error("listener-closed")
+        .affects_clients()
+        .problem("the listener {key} of {reporter} accepts no connections")
+        .remedy(
+            "put the listener's key store and trust store in place; the node loads them within 10 s, which \
+             `vltava cluster conditions --name listener-closed` shows",
+        )
+        .private_cause();
+
     /// A file with [revocation lists](security.md#revocation-lists) cannot be reloaded, or a list in it has expired. The loaded lists stay in force.
     REVOCATION_LIST_STALE = Kind::warning("revocation-list-stale")
         .problem("{reporter} may accept certificates that have been revoked")

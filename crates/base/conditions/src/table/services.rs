@@ -160,19 +160,6 @@ kinds! {
         .problem("{reporter} has reached its limit {key}")
         .remedy("raise {key} or add a proxy; `vltava groups list` shows the consumers and queues");
 
-    /// The cluster has authentication or ACLs, but a service [lets anyone on the network](http-services.md#open-services) use its
-    /// own permissions.
-    SERVICE_OPEN = Kind::error("service-open")
-        .never_clears_by_itself()
-        .source(Service)
-        .problem("the {key} service of {reporter} is open to the network")
-        .remedy(
-            "make the service authenticate its callers, or accept the risk by setting its key http.authentication=none; \
-             restart it, and run `vltava cluster conditions --name service-open`; if it runs in a node, stopping that can \
-             take partitions offline",
-        )
-        .private_cause();
-
     /// A service with an [identity](http-services.md#identities) lacks an ACL that it needs. A broker raises this, because
     /// the service may be unable to report its own conditions.
     SERVICE_DENIED = Kind::error("service-denied")

@@ -161,6 +161,30 @@ async fn services_report_expiring_certificates_until_they_have_loaded_new_ones()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn listener_whose_dynamic_trust_store_is_missing_at_a_start_stays_closed() {
+    let (files, successor) = (Files::new(), Authority::default());
+    files.issue("node.pem", 365);
+    files.write("successor.pem", &successor.certificate());
+    let mut node = files.node(&[]);
+    node.start().await;
+    let operator = Operator::of(node.address());
+    let key = format!("listener.name.ssl.ssl.truststore.location={}", files.path("successor.pem"));
+    operator.run(&format!("vltava configs alter --broker 1 --set {key}"));
+    node.stop();
+    std::fs::remove_file(files.path("successor.pem")).unwrap();
+    node.start().await;
+
+    let distrusted = files.authority.client(Some("alice"));
+    assert!(kafka(node.address_of("SSL"), &distrusted).await.is_none());
+    let condition = operator.wait_for("listener-closed").await;
+    assert!(condition["cause"].as_str().unwrap().contains("successor.pem"), "{condition}");
+
+    files.write("successor.pem", &files.authority.certificate());
+    eventually("the listener opens", async || kafka(node.address_of("SSL"), &distrusted).await.is_some()).await;
+    operator.wait_until_cleared("listener-closed").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_and_its_service_cut_off_a_revoked_client() {
     let files = Files::new();
     files.issue("node.pem", 365);

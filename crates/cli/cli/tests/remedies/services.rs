@@ -280,25 +280,28 @@ async fn service_starts_by_itself_when_its_port_is_free() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn open_services_in_a_cluster_with_acls_are_named_until_a_key_accepts_them() {
-    const NAME: &str = "service-open";
+async fn open_services_in_a_cluster_with_acls_do_not_start_until_a_key_accepts_them() {
+    const NAME: &str = "service-stopped";
+    let registry_port = free_port();
     let keys = [
         ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
         ("super.users", "User:ANONYMOUS"),
-        ("vltava.registry.listener", &format!("0.0.0.0:{}", free_port())),
+        ("vltava.registry.listener", &format!("0.0.0.0:{registry_port}")),
         ("vltava.console.listener", &format!("0.0.0.0:{}", free_port())),
     ];
     let mut node = start_node(&keys).await;
     let operator = Operator::of(node.address());
     let serve = format!("vltava proxy serve --set listeners=0.0.0.0:0 --set bootstrap.servers={}", node.address());
-    let proxy = operator.spawn(&format!("{serve} --log off"));
-    operator.wait_for_count(NAME, 3).await;
-    operator.wait_until_unhealthy().await;
+    operator.wait_for_count(NAME, 2).await;
+    assert!(tokio::net::TcpStream::connect(("127.0.0.1", registry_port)).await.is_err());
+    for service in ["proxy", "connect"] {
+        let ended = operator.try_run(&serve.replace("proxy", service));
+        let error = String::from_utf8(ended.stderr).unwrap();
+        assert!(!ended.status.success() && error.contains("`http.authentication=none`"), "{error}");
+    }
     assert!(!operator.try_run(&format!("{serve} --check")).status.success());
     operator.run(&format!("{serve} --check --set http.authentication=none"));
 
-    let condition = operator.wait_for(NAME).await;
-    drop(proxy);
     node.stop();
     let check = format!("vltava serve {} --check", node.configuration().display());
     let refusal = String::from_utf8(operator.try_run(&check).stderr).unwrap();
@@ -310,8 +313,9 @@ async fn open_services_in_a_cluster_with_acls_are_named_until_a_key_accepts_them
     std::fs::write(node.configuration(), file).unwrap();
     operator.run(&check);
     node.start().await;
+    let list = format!("vltava schemas list --registry http://127.0.0.1:{registry_port}");
+    wait_until("the registry runs", async || operator.try_run(&list), |it| it.status.success()).await;
     operator.wait_until_cleared(NAME).await;
-    operator.wait_until_check_passes(&condition).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

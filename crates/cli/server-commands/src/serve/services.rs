@@ -315,7 +315,7 @@ impl Launch {
         let raiser = self.raiser.clone();
         let thread = runtime::spawn_thread(name, move || {
             // A panic of the service is reported like any other failure.
-            let outcome = catch_unwind(AssertUnwindSafe(|| run_on_own_threads(name, configure, setup, link, &raiser)));
+            let outcome = catch_unwind(AssertUnwindSafe(|| run_on_own_threads(name, configure, setup, link)));
             if let Err(failure) = outcome.unwrap_or_else(|_| Err(Failure::new("it has panicked; see the log"))) {
                 report(&raiser, name, &failure.to_string(), is_requested);
             }
@@ -370,13 +370,7 @@ fn report(raiser: &Raiser, name: &str, cause: &str, is_requested: bool) {
 }
 
 /// Configures a service and runs it on a runtime of its own, until the node stops it through `link` or it fails.
-fn run_on_own_threads(
-    name: &str,
-    configure: Configure,
-    setup: Setup,
-    link: Link,
-    raiser: &Arc<Raiser>,
-) -> Result<(), Failure> {
+fn run_on_own_threads(name: &str, configure: Configure, setup: Setup, link: Link) -> Result<(), Failure> {
     let node = setup.node.clone();
     let configured = configure_with_identity(name, configure, setup)?;
     for warning in configured.warnings.iter() {
@@ -385,34 +379,36 @@ fn run_on_own_threads(
     let no_busy_polling = Duration::ZERO;
     let runtime = runtime::serving_threads(name, MAX_THREADS, no_busy_polling)?;
 
-    let http = configured.http;
-    // The problem is a service that admits anyone on the network although its cluster restricts clients.
-    match exposure::in_node(&http, &node) {
-        Some(problem) if has_never_started(&http, &node) => return Err(Failure::new(problem)),
-        Some(problem) => exposure::raise(raiser, &http, &problem),
-        // The service may use another cluster, so `until_found` queries that cluster until it shows the problem. An
-        // accidental listener is open to the network without authentication, although no key asks for that.
-        None if has_own_servers(&node, &http) && http.accidental_listener().is_some() => {
-            let raiser = raiser.clone();
-            runtime.spawn(async move {
-                let problem = exposure::until_found(&http, &exposure::prefix_in_node(&http)).await;
-                exposure::raise(&raiser, &http, &problem);
-            });
-        }
-        None => {}
+    if let Some(problem) = exposure::in_node(&configured.http, &node) {
+        return Err(Failure::new(problem));
     }
-
-    let result = runtime.block_on((configured.run)(link));
+    let result = match has_own_servers(&node, &configured.http) {
+        true => runtime.block_on(run_on_other_brokers(configured, link)),
+        false => runtime.block_on((configured.run)(link)),
+    };
     runtime.shutdown_background();
     result
 }
 
-/// Whether an open service must fail instead of only raising a condition. A configuration with which an earlier release
-/// started must still start, so this is true only for the one that no release accepts: a proxy that uses its own node,
-/// where that node has a listener that authenticates its clients.
-fn has_never_started(http: &HttpSettings, node: &Settings) -> bool {
-    let uses_own_node = http.service() == Service::Proxy && node.explicit("vltava.proxy.bootstrap.servers").is_none();
-    uses_own_node && exposure::authenticating_listener(&|key| node.explicit(key)).is_some()
+/// Runs a service whose brokers may belong to another cluster. Only they can show whether it may be open.
+async fn run_on_other_brokers(configured: Configured, mut link: Link) -> Result<(), Failure> {
+    let Configured { http, run, .. } = configured;
+    let prefix = exposure::prefix_in_node(&http);
+    tokio::select! {
+        biased;
+        checked = exposure::require_harmless(&http, &prefix) => checked?,
+        _ = &mut link.stop => return Ok(()),
+    }
+
+    let (stop, stopped) = oneshot::channel();
+    let mut running = run(Link { listening: link.listening, stop: stopped });
+    let outcome = tokio::select! {
+        ended = &mut running => return ended,
+        failure = exposure::until_harmful(&http, &prefix) => Err(failure),
+        _ = link.stop => Ok(()),
+    };
+    drop(stop);
+    outcome.and(running.await)
 }
 
 /// The information that services get about their node.
@@ -547,16 +543,6 @@ mod tests {
                 assert_eq!(protection(service, keys), expected, "{service:?}: {keys}");
             }
         }
-    }
-
-    #[test]
-    fn proxy_beside_an_authenticating_listener_has_never_started() {
-        let listeners = "listeners=PLAINTEXT://localhost:1,SASL_PLAINTEXT://localhost:2,CONTROLLER://localhost:3";
-        let keys =
-            [listeners, "sasl.enabled.mechanisms=PLAIN", "vltava.proxy.listener=:4", "vltava.registry.listener=:5"];
-        let (node, _) = terminal::config_file::load(None, &keys.map(str::to_owned)).unwrap();
-        let refused = check(&node, None).services.into_iter().map(|service| has_never_started(&service.http, &node));
-        assert_eq!(Vec::from_iter(refused), [false, true]);
     }
 
     #[test]

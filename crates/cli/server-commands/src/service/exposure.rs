@@ -1,4 +1,4 @@
-//! Finds a service that lends its permissions by accident: it is open to the network, in a cluster that is not.
+//! Stops a service that would lend its permissions by accident: it is open to the network, in a cluster that is not.
 //!
 //! A node's first listener may be an open one that only other nodes can reach, often with a super user's permissions. A
 //! service that connects there would pass those on to anyone.
@@ -8,18 +8,18 @@
 
 use std::time::Duration;
 
-use conditions::table::services::SERVICE_OPEN;
-use conditions::{Conditions, Owner, Raiser};
 use config::Settings;
 use http_server::access::{HttpSettings, Service};
-use runtime::{Clock, Random};
+use terminal::exit::Failure;
 use vltava_client::{Admin, AdminConfig, AdminError, ConfigResource, DescribeConfigs, ErrorCode};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after the cluster has not responded.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// An open cluster may be secured while the service runs.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(300);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The keys of a service have a prefix only in a node.
+pub(crate) const NO_PREFIX: &str = "";
 const HAS_ACLS: &str = "the cluster has ACLs";
 
 /// How a broker with these settings restricts its clients, if it does.
@@ -30,7 +30,7 @@ fn restriction<'a>(value: &dyn Fn(&str) -> Option<&'a str>) -> Option<String> {
 }
 
 /// The name of the first listener for clients that authenticates them.
-pub(crate) fn authenticating_listener<'a>(value: &dyn Fn(&str) -> Option<&'a str>) -> Option<String> {
+fn authenticating_listener<'a>(value: &dyn Fn(&str) -> Option<&'a str>) -> Option<String> {
     let items = |key| value(key).unwrap_or_default().split(',').map(|item| item.trim().to_uppercase());
     for listener in items("listeners") {
         let name = listener.split("://").next().unwrap_or_default();
@@ -59,7 +59,7 @@ fn problem(http: &HttpSettings, restriction: &str, prefix: &str) -> Option<Strin
     // The proxy's servers have no prefix of their own.
     let servers = if http.service() == Service::Proxy { "" } else { client };
     Some(format!(
-        "{restriction}, but the {} service admits anyone at {url}, as User:ANONYMOUS. Point \
+        "{restriction}, but the {} service would admit anyone at {url}, as User:ANONYMOUS. Point \
          `{prefix}{servers}bootstrap.servers` and `{prefix}{client}security.protocol` at a listener with authentication, \
          listen on localhost, or set `{prefix}http.authentication=none` to accept this",
         http.service().name()
@@ -107,37 +107,38 @@ pub(crate) async fn in_cluster(http: &HttpSettings, prefix: &str) -> Result<Opti
     Err(failure)
 }
 
-/// Raises the condition, which is a named problem for the operator, that this service is open.
-pub(crate) fn raise(raiser: &Raiser, http: &HttpSettings, problem: &str) {
-    raiser.raise_now(SERVICE_OPEN.because(problem).key(http.service().name()));
-}
-
-/// Asks the cluster until it shows a problem, and returns that.
-pub(crate) async fn until_found(http: &HttpSettings, prefix: &str) -> String {
+/// Call this before a service binds its ports. It waits until the cluster has shown that the service may be open.
+pub(crate) async fn require_harmless(http: &HttpSettings, prefix: &str) -> Result<(), Failure> {
+    let mut has_warned = false;
     loop {
         match in_cluster(http, prefix).await {
-            Ok(Some(problem)) => return problem,
-            Ok(None) => tokio::time::sleep(RECHECK_INTERVAL).await,
-            Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+            Ok(None) => return Ok(()),
+            Ok(Some(problem)) => return Err(Failure::new(problem)),
+            Err(error @ AdminError::Invalid(_)) => return Err(error.into()),
+            Err(_) if has_warned => {}
+            Err(error) => {
+                let name = http.service().name();
+                terminal::warn(&format!(
+                    "cannot check whether the cluster restricts its clients: {error}; the {name} service admits \
+                     anyone, so it starts when the cluster responds, or with `{prefix}http.authentication=none`"
+                ));
+                has_warned = true;
+            }
         }
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 
-/// Reports the problem of a service that runs as its own process, for as long as that runs.
-pub(crate) async fn watch(http: HttpSettings) {
-    let Some(listener) = http.accidental_listener() else { return };
-    let no_prefix = "";
-    let problem = until_found(&http, no_prefix).await;
-
-    // This process has no node, so it keeps its own conditions and sends them to a broker, under the URL at which other
-    // machines reach it. The condition lasts as long as `raiser` lives.
-    let conditions = Conditions::new(&listener.advertised(None).url(), Clock::system(), Random::system());
-    let raiser = conditions.raiser();
-    raise(&raiser, &http, &problem);
-    if let Ok(admin) = Admin::new(AdminConfig::new(http.cluster().clone())) {
-        // The ACLs of the owner, the service's group, decide who may report and see the condition.
-        health::conditions::keep_reported(admin, conditions, Owner::Group(http.group().to_owned())).await;
+/// Completes if the cluster is secured under a running service that is open. The service must then stop.
+pub(crate) async fn until_harmful(http: &HttpSettings, prefix: &str) -> Failure {
+    while http.accidental_listener().is_some() {
+        tokio::time::sleep(RECHECK_INTERVAL).await;
+        // A cluster that does not respond serves no caller of the service either.
+        if let Ok(Some(problem)) = in_cluster(http, prefix).await {
+            return Failure::new(problem);
+        }
     }
+    std::future::pending().await
 }
 
 #[cfg(test)]

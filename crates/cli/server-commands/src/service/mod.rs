@@ -33,6 +33,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
 use self::attempts::Attempts;
+use self::exposure::NO_PREFIX;
 
 /// The last line of a start page. `vltava dev cluster` waits for it.
 pub(crate) const READY_LINE: &str = "Stop with Ctrl-C.";
@@ -199,9 +200,7 @@ pub(crate) fn check(
     // although the brokers restrict their clients, whether its identity is a super user, and access to the store.
     let mut attempts = Attempts::default();
     attempts.add_login(http, http.cluster().bootstrap_servers.clone());
-    // A remedy names the service's keys, which have the prefix `vltava.NAME.` only in a node.
-    let no_key_prefix = String::new();
-    attempts.add_exposure(http, no_key_prefix);
+    attempts.add_exposure(http, NO_PREFIX.to_owned());
     identity::add_attempt(&mut attempts, expansion);
     if let Some(store) = store {
         attempts.add_store(&store);
@@ -269,17 +268,20 @@ impl OwnProcess<'_> {
 /// Starts a service in its own process, prints its start page, and runs it until it fails or a signal arrives.
 async fn serve_alone<S: HttpService>(config: S::Config, expansion: &Expansion) -> Result<(), Failure> {
     let mut signals = StopSignals::listen()?;
-    // The two steps that wait for the cluster can take any time, so a signal ends them. A service lends its permissions
-    // to its callers, so the first one waits until the cluster confirms that it is no super user.
+    let http = S::http(&config).clone();
+    // A service lends its permissions to its callers, so it must be neither a super user nor open by accident.
+    let checks = async {
+        identity::require_no_super_user(expansion).await?;
+        exposure::require_harmless(&http, NO_PREFIX).await
+    };
+    // The steps that wait for the cluster can take any time, so a signal ends them.
     tokio::select! {
         biased;
-        checked = identity::require_no_super_user(expansion) => checked?,
+        checked = checks => checked?,
         () = signals.any() => return Ok(()),
     }
 
-    // These tasks report a listener that is open by accident, and certificates that expire.
-    tokio::spawn(exposure::watch(S::http(&config).clone()));
-    certificates::watch_alone(S::http(&config), S::owner(&config));
+    certificates::watch_alone(&http, S::owner(&config));
     let mut service = S::start(config).await?;
     tokio::select! {
         biased;
@@ -289,12 +291,14 @@ async fn serve_alone<S: HttpService>(config: S::Config, expansion: &Expansion) -
 
     let listeners: String = service.urls().iter().map(|url| format!("  listener {url}\n")).collect();
     terminal::tell(&format!("Vltava {} {}\n{listeners}\n{READY_LINE}\n", env!("CARGO_PKG_VERSION"), S::TITLE));
-    tokio::select! {
+    let outcome = tokio::select! {
         failure = service.failed() => return Err(failure),
-        () = signals.any() => terminal::note("stopping…"),
-    }
+        failure = exposure::until_harmful(&http, NO_PREFIX) => Err(failure),
+        () = signals.any() => Ok(()),
+    };
+    terminal::note("stopping…");
     service.stop().await;
-    Ok(())
+    outcome
 }
 
 /// The signals that ask for a clean stop.

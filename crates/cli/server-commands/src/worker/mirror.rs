@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use connectors::MirrorWorker;
+use http_server::access::HttpSettings;
 use observe::Loggers;
 use serde_json::json;
 use terminal::exit::Failure;
@@ -16,6 +17,7 @@ use tokio::task::JoinSet;
 use vltava_connect::{Mode, Worker, WorkerConfig, WorkerError};
 
 use super::serve::{MAX_THREADS, parse};
+use crate::service::exposure::NO_PREFIX;
 use crate::service::{READY_LINE, StopSignals, exposure, java_warnings};
 
 /// Runs the flows into `targets`, or all flows, until a signal arrives or a worker fails.
@@ -78,12 +80,16 @@ async fn run_flows(flows: Vec<(WorkerConfig, MirrorWorker)>) -> Result<(), Failu
         crate::service::certificates::watch_alone(config.http(), None);
     }
     for (config, flow) in flows {
-        // The task reports a REST listener that admits anyone, by accident, although the cluster restricts its clients.
-        tokio::spawn(exposure::watch(config.http().clone()));
+        let http = config.http().clone();
+        tokio::select! {
+            biased;
+            checked = exposure::require_harmless(&http, NO_PREFIX) => checked.map_err(|it| it.about(&flow.name))?,
+            () = signals.any() => return Ok(()),
+        }
         let worker = Worker::start(config, super::plugins()).await;
         let worker = worker.map_err(|error| Failure::new(error).about(&flow.name))?;
         lines += &format!("  {}  {}\n", flow.name, worker.url());
-        started.push((worker, flow));
+        started.push((worker, flow, http));
     }
     // This prints a note only in a build with the Cargo profile `quick`, which leaves MirrorMaker unoptimized.
     terminal::quick_build::note_unoptimized(&["MirrorMaker"]);
@@ -92,8 +98,8 @@ async fn run_flows(flows: Vec<(WorkerConfig, MirrorWorker)>) -> Result<(), Failu
 
     let stop = watch::Sender::new(false);
     let mut running = JoinSet::new();
-    for (worker, flow) in started {
-        running.spawn(run_flow(worker, flow, stop.subscribe()));
+    for (worker, flow, http) in started {
+        running.spawn(run_flow(worker, flow, http, stop.subscribe()));
     }
     // Before `stop` is set, `run_flow` ends only with a failure.
     let outcome = tokio::select! {
@@ -113,9 +119,15 @@ async fn run_flows(flows: Vec<(WorkerConfig, MirrorWorker)>) -> Result<(), Failu
 }
 
 /// Runs one worker until `stop`. Returns its failure if it ends before that.
-async fn run_flow(worker: Worker, flow: MirrorWorker, mut stop: watch::Receiver<bool>) -> Option<String> {
+async fn run_flow(
+    worker: Worker,
+    flow: MirrorWorker,
+    http: HttpSettings,
+    mut stop: watch::Receiver<bool>,
+) -> Option<String> {
     let failure = tokio::select! {
         error = create_and_watch(&worker, &flow) => Some(format!("{}: {error}", flow.name)),
+        failure = exposure::until_harmful(&http, NO_PREFIX) => Some(format!("{}: {failure}", flow.name)),
         _ = stop.changed() => None,
     };
     worker.stop().await;

@@ -15,6 +15,7 @@ use vltava_connect::{Mode, Worker, WorkerConfig};
 
 use super::connector_file;
 use super::rest::without_validation_route;
+use crate::service::exposure::NO_PREFIX;
 use crate::service::{self, Configured, Link, Listening, READY_LINE, Running, Setup, StopSignals, exposure};
 
 /// The most threads that run tasks.
@@ -80,18 +81,22 @@ impl Serve {
         let runtime = runtime::serving_threads("connect", MAX_THREADS, no_busy_polling)?;
         let outcome = runtime.block_on(async {
             let mut signals = StopSignals::listen()?;
-            // These background tasks report a REST listener that is open by accident, and certificates that expire, to
-            // the cluster's health. `None` attributes the certificates to the worker's group.
-            tokio::spawn(exposure::watch(config.http().clone()));
-            service::certificates::watch_alone(config.http(), None);
+            let http = config.http().clone();
+            // `None` attributes the certificates that expire to the worker's group.
+            service::certificates::watch_alone(&http, None);
+            let start = async {
+                exposure::require_harmless(&http, NO_PREFIX).await?;
+                Ok::<_, Failure>(Worker::start(config, super::plugins()).await?)
+            };
             let worker = tokio::select! {
-                worker = Worker::start(config, super::plugins()) => worker?,
+                worker = start => worker?,
                 () = signals.any() => return Ok(()),
             };
 
             announce(&worker, self.standalone, as_json);
             let outcome = tokio::select! {
                 failure = create_and_watch(&worker, connectors) => Err(failure),
+                failure = exposure::until_harmful(&http, NO_PREFIX) => Err(failure),
                 () = signals.any() => Ok(()),
             };
 

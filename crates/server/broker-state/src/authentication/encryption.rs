@@ -2,7 +2,8 @@
 //! change.
 //!
 //! A connection keeps the configuration that it started with. A failed reload changes nothing, because a broken file
-//! must not close a port.
+//! must not close a port. The exception is a failed change of the CAs, which closes the listener. Otherwise a node that
+//! starts without its dynamically configured trust store would trust the CAs of its properties file again.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ struct Loaded {
     /// The latest settings, which may name files that do not exist yet.
     wanted: Arc<Settings>,
     files: Files,
+    config: Arc<tls::rustls::ServerConfig>,
     ends: Ends,
     /// Why the latest settings cannot be used.
     failure: Option<String>,
@@ -94,11 +96,12 @@ impl Encryption {
             listener: listener.to_owned(),
             with_sasl,
             disk: disk.clone(),
-            shared: tls::Shared::new(config),
+            shared: tls::Shared::new(config.clone()),
             loaded: Mutex::new(Loaded {
                 settings: settings.clone(),
                 wanted: settings.clone(),
                 files,
+                config,
                 ends,
                 failure: None,
             }),
@@ -122,6 +125,22 @@ impl Encryption {
     /// or its CA expires, whichever is first. `end` is in seconds since 1970.
     pub fn presents(&self, location: &str, end: i64) -> bool {
         self.loaded.lock().ends.first.as_ref().is_some_and(|own| own.location == location && own.end == end)
+    }
+
+    /// Why the listener accepts no connections, if it does not.
+    pub fn why_closed(&self) -> Option<String> {
+        let loaded = self.loaded.lock();
+        loaded.failure.clone().filter(|_| self.trusts_other_clients(&loaded))
+    }
+
+    /// Whether the loaded configuration may admit a client certificate that the latest settings reject.
+    fn trusts_other_clients(&self, loaded: &Loaded) -> bool {
+        let wanted = Source { settings: &loaded.wanted, listener: &self.listener, with_sasl: self.with_sasl };
+        let present = Source { settings: &loaded.settings, ..wanted };
+        let differs = |key: &&str| wanted.value(key) != present.value(key);
+        wanted.client_auth() != ClientAuth::None
+            && (wanted.client_auth() != present.client_auth()
+                || ["ssl.truststore.location", "ssl.truststore.certificates"].iter().any(differs))
     }
 
     /// Reloads the files if they have changed, and returns true if it did. Waits for the disk.
@@ -168,17 +187,29 @@ impl Encryption {
 
         let is_renewed = matches!(changed, Ok(Some(_)));
         match changed {
-            Ok(None) => loaded.failure = None,
+            Ok(None) => {
+                // This opens a closed listener whose change has been taken back.
+                self.shared.replace(loaded.config.clone());
+                loaded.settings = loaded.wanted.clone();
+                loaded.failure = None;
+            }
             Ok(Some((files, (config, ends)))) => {
-                self.shared.replace(config);
+                self.shared.replace(config.clone());
                 let wanted = loaded.wanted.clone();
-                *loaded = Loaded { settings: wanted.clone(), wanted, files, ends, failure: None };
+                *loaded = Loaded { settings: wanted.clone(), wanted, files, config, ends, failure: None };
                 tracing::info!(listener, "reloaded the TLS settings and certificates");
             }
-            // Log a failure once, and not at every check of the files.
-            Err(error) if loaded.failure.as_ref() == Some(&error) => {}
+            // The condition `listener-closed` reports this.
+            Err(error) if self.trusts_other_clients(loaded) => {
+                self.shared.close();
+                loaded.failure = Some(error);
+            }
             Err(error) => {
-                tracing::warn!(listener, %error, "cannot reload TLS; keeping the current certificates");
+                self.shared.replace(loaded.config.clone());
+                // Log a failure once, and not at every check of the files.
+                if loaded.failure.as_ref() != Some(&error) {
+                    tracing::warn!(listener, %error, "cannot reload TLS; keeping the current certificates");
+                }
                 loaded.failure = Some(error);
             }
         }

@@ -23,7 +23,7 @@ use std::time::Duration;
 use conditions::table::logs::LEADER_UNREACHABLE;
 use conditions::table::nodes::{
     BALANCER_BLOCKED, CERTIFICATE_EXPIRING, CONTROLLER_UNREACHABLE, GROUP_DENIALS_IGNORED, INCOMPATIBLE_CLIENT,
-    TOKEN_KEYS_FAILING, UNRELATED_LOG,
+    LISTENER_CLOSED, TOKEN_KEYS_FAILING, UNRELATED_LOG,
 };
 use conditions::{Condition, Raiser};
 use controller::fitness::UnreachableController;
@@ -87,6 +87,7 @@ impl Survey {
         // This clears the conditions of missing internal topics that exist now, or that no client has needed lately.
         internal_topics::clear_ended(node);
         let found = limits::conditions(node).into_iter().chain(certificates(node)).chain(token_keys(node));
+        let found = found.chain(closed_listeners(node));
         let found =
             found.chain(broken_links(node)).chain(ignored_group_denials(node)).chain(self.disks.conditions(node));
         let found = found.chain(unreachable_controllers(node)).chain(unrelated_logs(node));
@@ -221,6 +222,14 @@ fn certificates(node: &Node) -> Vec<Condition> {
         condition.with("certificate", certificate).with("end", &ending.end)
     });
     conditions.collect()
+}
+
+/// One condition for each listener that cannot load the CAs with which it must verify its clients.
+fn closed_listeners(node: &Node) -> impl Iterator<Item = Condition> {
+    node.listener_security.iter().filter_map(|security| {
+        let cause = security.encryption()?.why_closed()?;
+        Some(LISTENER_CLOSED.because(cause).key(security.listener()))
+    })
 }
 
 /// One condition for each listener that cannot load its identity provider's signing keys.
