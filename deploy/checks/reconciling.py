@@ -3,6 +3,7 @@
 import json
 import subprocess
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from api_server import kubectl
@@ -309,7 +310,36 @@ def removed_certificate_never_works_again(it: Installation) -> None:
     it.start_operator("--resync-interval=1s")
     it.create(path, spec)
     it.wait(path)
+
+    def application(name: str) -> list[str]:
+        """The arguments of a client that keeps the present certificate."""
+        arguments = it.client_of("returning")
+        Path("returning.p12").rename(f"{name}.p12")
+        return [argument.replace("returning.p12", f"{name}.p12") for argument in arguments]
+
+    def replace_certificate(change: Callable[[], object]) -> None:
+        old = it.secret("returning")["user.crt"]
+        change()
+        wait_until("it has a new certificate", lambda: it.secret("returning").get("user.crt", old) != old, 60)
+
+    def is_rejected(arguments: list[str]) -> bool:
+        # The kubelet would update the brokers' volume.
+        Path("crl.new").write_bytes(it.secret("kafka-vltava-revocations")["crl.pem"])
+        Path("crl.new").rename("revocations/crl.pem")
+        listing = subprocess.run([vltava(), "topics", "list", *arguments], capture_output=True, text=True, check=False)
+        return "revoked" in listing.stderr.lower()
+
+    leaked = application("leaked")
+    replace_certificate(lambda: it.api.call("DELETE", "secrets/returning"))
+    renewed = application("renewed")
+    replace_certificate(lambda: it.annotate("secrets/returning", "force-renew", "true"))
+    latest = application("latest")
+    wait_until("the certificate of the deleted Secret is revoked", lambda: is_rejected(leaked), 60)
+    for arguments in (renewed, latest):
+        run(vltava(), "topics", "list", *arguments)
+
     it.api.call("DELETE", path)
+    wait_until("the user's certificates are revoked", lambda: is_rejected(renewed) and is_rejected(latest), 60)
     wait_until("the name is reserved", lambda: "name reserved" in run(vltava(), "owners", "list", *ADMIN), 60)
     wait_until("the user is removed", lambda: "removed user CN=returning" in it.log(), 60)
 

@@ -70,6 +70,8 @@ def mount(
     if "clients-ca" in volumes:
         (pod / "etc/vltava-clients-ca").mkdir()
         shutil.copy(work / "clients-ca.crt", pod / "etc/vltava-clients-ca/ca.crt")
+        (work / "revocations").mkdir(exist_ok=True)
+        (pod / "etc/vltava-revocations").symlink_to(work / "revocations")
     (pod / "bin/vltava").symlink_to(binary)
     container = template["spec"]["containers"][0]
     env = {"PATH": f"{pod}/bin:{os.environ['PATH']}", "POD_NAME": f"{stateful_set['metadata']['name']}-{ordinal}"}

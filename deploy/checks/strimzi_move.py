@@ -104,6 +104,7 @@ def applications_keep_their_secrets_in_a_move_from_strimzi(it: Installation) -> 
     Path("values.yaml").write_text(blocks("yaml")[0])
     manifests = render(it.work, "-f", "values.yaml", "--set=operator.enabled=true")
     needed = set(re.findall(r'"(?:secretName|secretKeyRef": \{[^}]*"name)": "([^"]+)"', json.dumps(manifests)))
+    needed -= {secret["metadata"]["name"] for secret in of_kind(manifests, "Secret")}
     expect(
         len(needed) == 4 and all(map(it.secret, needed)) and not of_kind(manifests, "CustomResourceDefinition"), needed
     )

@@ -45,6 +45,22 @@ update_key_store() {
   (umask 077 && echo "$pem" >/run/vltava/node.pem.new) && mv /run/vltava/node.pem.new /run/vltava/node.pem
 }
 
+# Joins the operator's revocation lists with those that the values name. The node needs one list from its start on, so
+# the first is an empty one, of a CA that does not exist.
+update_revocations() {
+  local lists=(-)
+  if [[ -n $own_lists ]]; then lists+=("$own_lists"); fi
+  if [[ -f /etc/vltava-revocations/crl.pem ]]; then lists+=(/etc/vltava-revocations/crl.pem); fi
+  # `awk 1` ends each file with a line break.
+  echo "-----BEGIN X509 CRL-----
+MIG3MF4CAQEwCgYIKoZIzj0EAwIwHTEbMBkGA1UEAwwSdmx0YXZhLXBsYWNlaG9s
+ZGVyFw0yMDAxMDEwMDAwMDBaGA85OTk5MTIzMTIzNTk1OVqgDjAMMAoGA1UdFAQD
+AgEBMAoGCCqGSM49BAMCA0kAMEYCIQC63yZaVJQ8CYnLtmvilmYivDn1cnW7yOcx
+8ZLyAhw3GwIhAJv9N2Pa+/wY5qr7P165Buu2qBx34q7Wyv2rUFL1MqYH
+-----END X509 CRL-----" | awk 1 "${lists[@]}" >/run/vltava/crl.pem.new &&
+    mv /run/vltava/crl.pem.new /run/vltava/crl.pem
+}
+
 if [[ $IS_BROKER == true ]]; then
   roles+=(broker)
   listen CLIENT 9092
@@ -60,6 +76,10 @@ if [[ $IS_BROKER == true ]]; then
     advertised+=("MTLS://$POD_NAME.$POD_DOMAIN:$port")
     export KAFKA_LISTENER_NAME_MTLS_SSL_CLIENT_AUTH=required
     export KAFKA_LISTENER_NAME_MTLS_SSL_TRUSTSTORE_LOCATION=/etc/vltava-clients-ca/ca.crt
+    own_lists=${KAFKA_VLTAVA_SSL_CRL_LOCATION:-$(sed -n 's/^vltava\.ssl\.crl\.location=//p' /etc/vltava/server.properties)}
+    update_revocations
+    while sleep 5 && kill -0 $$ 2>/dev/null; do update_revocations || true; done >/dev/null 2>&1 &
+    export KAFKA_VLTAVA_SSL_CRL_LOCATION=/run/vltava/crl.pem
   fi
   if [[ -f /run/vltava/rack ]]; then
     KAFKA_BROKER_RACK=$(</run/vltava/rack)

@@ -136,6 +136,7 @@ spec:
         - {name: data, mountPath: /var/lib/kafka/data}
         {{- if $hasMutualTls }}
         - {name: clients-ca, mountPath: /etc/vltava-clients-ca, readOnly: true}
+        - {name: revocations, mountPath: /etc/vltava-revocations, readOnly: true}
         {{- end }}
   volumes:
     {{- include "vltava.volumes" $ | nindent 4 }}
@@ -152,6 +153,8 @@ spec:
     {{- if $hasMutualTls }}
     - name: clients-ca
       secret: {secretName: {{ quote $.Values.auth.clientCaSecretName }}, items: [{key: ca.crt, path: ca.crt}]}
+    - name: revocations
+      secret: {secretName: {{ include "vltava.name" $ }}-revocations, optional: true}
     {{- end }}
     {{- if $hasRack }}
     - name: api

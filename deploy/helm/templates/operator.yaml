@@ -18,6 +18,10 @@
 {{- $arguments := list (print "--namespace=" $namespace) (print "--cluster=" $cluster) (print "--lease=" $name) "--metrics-listener=:9644" }}
 {{- if $own.deleteTopics }}{{ $arguments = append $arguments "--delete-topics" }}{{ end }}
 {{- with $own.clientsCaSecretName }}{{ $arguments = append $arguments (print "--clients-ca=" .) }}{{ end }}
+{{- $revocations := include "vltava.metadata" (list . "-revocations") | fromYaml }}
+{{- if $v.auth.clientCaSecretName }}
+  {{- $arguments = append $arguments (printf "--revocations-secret=%s/%s" .Release.Namespace $revocations.name) }}
+{{- end }}
 {{- with $own.secretPrefix }}{{ $arguments = append $arguments (print "--secret-prefix=" .) }}{{ end }}
 {{- if $v.auth.enabled }}
   {{- /* The nodes authenticate as admin, and each service as the user with its name. */}}
@@ -74,6 +78,26 @@ metadata: {{ toJson $watched }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects:
   - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace | quote }}}
+{{- if $v.auth.clientCaSecretName }}
+---
+{{- /* The operator fills it, and the brokers mount it. Like the volumes, it outlives the release. */}}
+apiVersion: v1
+kind: Secret
+metadata: {{ set (deepCopy $revocations) "annotations" (dict "helm.sh/resource-policy" "keep") | toJson }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {{ toJson $revocations }}
+rules:
+  - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $revocations.name }}], verbs: [get, update]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {{ toJson $revocations }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $revocations.name }}}
+subjects:
+  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace | quote }}}
+{{- end }}
 ---
 apiVersion: apps/v1
 kind: Deployment

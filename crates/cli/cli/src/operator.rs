@@ -41,6 +41,9 @@ pub(crate) struct Operator {
     /// The Secret whose ca.key signs TLS users. Its ca.crt is in NAME-cert [default: CLUSTER-clients-ca].
     #[arg(long, value_name = "NAME", value_parser = name)]
     clients_ca: Option<String>,
+    /// The Secret whose crl.pem gets the revocation list of the TLS users, for the brokers [default: CLUSTER-revocations].
+    #[arg(long, value_name = "[NAMESPACE/]NAME", value_parser = qualified_name)]
+    revocations_secret: Option<String>,
     /// Name each user's Secret with this text before the user's name, like Strimzi's secretPrefix.
     #[arg(long, value_name = "TEXT", value_parser = prefix)]
     secret_prefix: Option<String>,
@@ -114,6 +117,8 @@ impl Operator {
     /// The flags with their defaults filled in. `has_connect` is true if a Connect worker is configured.
     fn settings(&self, namespace: &str, has_connect: bool) -> Settings {
         let cluster = &self.cluster;
+        let revocations = self.revocations_secret.clone().unwrap_or_else(|| format!("{cluster}-revocations"));
+        let revocations = revocations.split_once('/').unwrap_or((namespace, &revocations));
         Settings {
             cluster: cluster.clone(),
             connect_cluster: has_connect.then(|| self.connect_cluster.as_ref().unwrap_or(cluster).clone()),
@@ -121,6 +126,7 @@ impl Operator {
             owner: format!("operator:{namespace}/{cluster}"),
             lease: self.lease.clone().unwrap_or_else(|| format!("vltava-operator-{cluster}")),
             clients_ca: self.clients_ca.clone().unwrap_or_else(|| format!("{cluster}-clients-ca")),
+            revocations: (revocations.0.to_owned(), revocations.1.to_owned()),
             secret_prefix: self.secret_prefix.clone().unwrap_or_default(),
             reserved_users: self.reserved_user.clone(),
             delete_topics: self.delete_topics,
@@ -158,6 +164,11 @@ impl Operator {
 /// Accepts the name of a Kubernetes object.
 fn name(text: &str) -> Result<String, &'static str> {
     operator::is_object_name(text).then(|| text.to_owned()).ok_or("expected lower-case letters, digits, `-` and `.`")
+}
+
+/// Accepts a name, with or without `NAMESPACE/`.
+fn qualified_name(text: &str) -> Result<String, &'static str> {
+    text.splitn(2, '/').try_for_each(|part| name(part).map(drop)).map(|()| text.to_owned())
 }
 
 /// Accepts a text that can start an object's name. The appended letter stands for the user's name.

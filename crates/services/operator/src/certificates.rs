@@ -1,7 +1,7 @@
 //! Issues the certificates of TLS users with the clients CA.
 
 pub(crate) use issuer::SECONDS_PER_DAY;
-use issuer::{Authority, IssuerError, Purpose, Request};
+use issuer::{Authority, IssuerError, Purpose, Request, RevocationList, Serial};
 use p12_keystore::{KeyStore, KeyStoreEntry, PrivateKey, PrivateKeyChain};
 
 /// A certificate is valid from this long ago, because a broker's clock may be behind.
@@ -57,6 +57,12 @@ impl ClientsCa {
         let key_store = key_store(name, &issued.key_der, &issued.certificate_der, password);
         let key_store = key_store.map_err(|error| format!("cannot write user.p12: {error}"))?;
         Ok(Issued { key_pem: issued.key_pem, certificate_pem: issued.certificate_pem, key_store })
+    }
+
+    /// Signs a list of exactly these certificates.
+    pub(crate) fn revocation_list(&self, revoked: &[Serial], now: i64) -> Result<RevocationList, String> {
+        let no_earlier_list = None;
+        self.authority.revoke(no_earlier_list, revoked, now).map_err(explain)
     }
 }
 

@@ -18,6 +18,7 @@ mod inventory;
 mod kubernetes;
 mod metrics;
 mod resource;
+mod revocations;
 mod secret;
 mod status;
 mod users;
@@ -59,6 +60,8 @@ pub struct Settings {
     pub lease: String,
     /// The Secret with the clients CA's `ca.key`. Its `ca.crt` is in the Secret with the suffix `-cert`.
     pub clients_ca: String,
+    /// The namespace and the name of the Secret with the revocation list of the TLS users.
+    pub revocations: (String, String),
     /// The text before a user's name in the name of its Secret.
     pub secret_prefix: String,
     /// The names that no `KafkaUser` may have.

@@ -8,12 +8,13 @@
 
 use manifests::{Authentication, Password, User};
 use reqwest::Method;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tracing::info;
 
 use crate::Settings;
 use crate::certificates::ClientsCa;
 use crate::kubernetes::{Api, is_object_name, text};
+use crate::revocations::{Certificate, Revocations};
 use crate::secret::{UserSecret, password_in, value_of};
 use crate::status::{Failure, Outcome};
 
@@ -22,6 +23,8 @@ pub(crate) struct Secrets<'a> {
     settings: &'a Settings,
     /// Read for the first TLS user of the batch.
     ca: Option<Result<ClientsCa, String>>,
+    /// Read for the first certificate of the batch, and again after a failed write.
+    revocations: Option<Revocations>,
 }
 
 /// A user's Secret between reading and writing it.
@@ -34,7 +37,7 @@ pub(crate) struct Draft {
 
 impl<'a> Secrets<'a> {
     pub(crate) fn new(api: &'a Api, settings: &'a Settings) -> Secrets<'a> {
-        Secrets { api, settings, ca: None }
+        Secrets { api, settings, ca: None, revocations: None }
     }
 
     /// Reads a user's Secret, and gives `user` its password. It changes nothing.
@@ -88,11 +91,19 @@ impl<'a> Secrets<'a> {
         outcome: &mut Outcome,
     ) -> Result<(), Failure> {
         let Draft { name, existing, password } = draft;
-        let mut secret = UserSecret::new(text(&resource["metadata"]["name"]), &name, existing.clone());
+        let username = text(&resource["metadata"]["name"]);
+        let mut secret = UserSecret::new(username, &name, existing.clone());
+        let before = own_certificate(&secret);
         match user.authentication {
             // `read` has chosen the password, so this only stores it.
             Some(Authentication::Scram) => _ = secret.ensure_password(password)?,
             Some(Authentication::Tls) => {
+                // A Secret that was restored from a backup can have a revoked certificate.
+                if let Some(before) = &before
+                    && self.revocations().await?.is_revoked(before)
+                {
+                    secret.discard_certificate();
+                }
                 let ca = self.clients_ca().await?;
                 // This issues a certificate if the Secret has none, its CA has changed, or it expires soon. It returns
                 // a warning if a valid certificate will stop working.
@@ -105,6 +116,7 @@ impl<'a> Secrets<'a> {
                     // This leaves a Secret alone unless its owner reference or the resource's status ties it to the
                     // resource.
                     secret.remove_credentials(resource);
+                    self.retire(username, before.as_ref(), own_certificate(&secret).as_ref()).await?;
                     self.update(&name, existing, secret.secret).await?;
                 }
                 // A null removes the field from the status.
@@ -114,6 +126,8 @@ impl<'a> Secrets<'a> {
         }
         // This sets the labels, the annotations and the owner reference, unless the Secret belongs to something else.
         secret.ensure_metadata(user, resource);
+        let after = own_certificate(&secret);
+        self.retire(username, before.as_ref(), after.as_ref()).await?;
 
         // Both requests fail if the Secret has changed since it was read: an update carries the `resourceVersion` that
         // was read, and a creation conflicts with a Secret that has appeared.
@@ -124,6 +138,80 @@ impl<'a> Secrets<'a> {
             info!("created the Secret {name}");
         }
         outcome.set("secret", name);
+
+        // This follows the write, because a Secret that cannot be written gets another certificate at each attempt.
+        if let Some(after) = &after {
+            self.revocations().await?.record(username, after);
+            self.save_changed_revocations().await?;
+        }
+        Ok(())
+    }
+
+    /// Prepares the change of a Secret's certificate from `before` to `after`. A renewal leaves the earlier certificates
+    /// valid, because applications still use them. They are revoked if the Secret was lost, or loses its certificate.
+    async fn retire(
+        &mut self,
+        user: &str,
+        before: Option<&Certificate>,
+        after: Option<&Certificate>,
+    ) -> Result<(), Failure> {
+        if before == after {
+            return Ok(());
+        }
+        let revocations = self.revocations().await?;
+        if let Some(before) = before {
+            revocations.record(user, before);
+        }
+        if before.is_none() || after.is_none() {
+            revocations.revoke(|owner| owner == user);
+        }
+        self.save_changed_revocations().await
+    }
+
+    /// Revokes the certificates of the removed users, and signs the list again if the CA has been renewed.
+    pub(crate) async fn revoke_removed(&mut self, is_removed: impl Fn(&str) -> bool) -> Result<(), Failure> {
+        let revocations = self.revocations().await?;
+        // No certificate has been recorded yet.
+        if revocations.stored["data"].is_null() {
+            return Ok(());
+        }
+        revocations.revoke(is_removed);
+        self.save_revocations().await
+    }
+
+    async fn revocations(&mut self) -> Result<&mut Revocations, Failure> {
+        let revocations = match self.revocations.take() {
+            Some(revocations) => revocations,
+            None => {
+                let (namespace, name) = &self.settings.revocations;
+                let found = self.api.find(&self.api.url_in(namespace, "api/v1", &format!("secrets/{name}"))).await?;
+                let new = || json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name } });
+                let parsed = Revocations::new(found.unwrap_or_else(new), crate::now().as_second());
+                parsed.map_err(|error| Failure::new("CertificateError", format!("the Secret {name}: {error}")))?
+            }
+        };
+        Ok(self.revocations.insert(revocations))
+    }
+
+    async fn save_changed_revocations(&mut self) -> Result<(), Failure> {
+        if self.revocations().await?.has_changed { self.save_revocations().await } else { Ok(()) }
+    }
+
+    async fn save_revocations(&mut self) -> Result<(), Failure> {
+        let Some(mut revocations) = self.revocations.take() else { return Ok(()) };
+        let (namespace, name) = &self.settings.revocations;
+        let secret = revocations.to_secret(self.clients_ca().await?.as_ref());
+        let secret = secret.map_err(|error| Failure::new("CertificateError", format!("the Secret {name}: {error}")))?;
+        if secret != revocations.stored {
+            // Both requests fail if another writer has been faster.
+            let (method, path) = match secret["metadata"]["resourceVersion"].is_null() {
+                true => (Method::POST, "secrets".to_owned()),
+                false => (Method::PUT, format!("secrets/{name}")),
+            };
+            revocations.stored = self.api.write(method, &self.api.url_in(namespace, "api/v1", &path), &secret).await?;
+        }
+        revocations.has_changed = false;
+        self.revocations = Some(revocations);
         Ok(())
     }
 
@@ -208,4 +296,9 @@ impl<'a> Secrets<'a> {
     fn url(&self, name: &str) -> String {
         self.api.url("api/v1", &format!("secrets/{name}"))
     }
+}
+
+/// The certificate in a Secret, unless that belongs to something else.
+fn own_certificate(secret: &UserSecret<'_>) -> Option<Certificate> {
+    Certificate::in_secret(&secret.secret).filter(|_| !secret.is_foreign)
 }

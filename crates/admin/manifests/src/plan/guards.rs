@@ -105,7 +105,7 @@ pub(super) fn forcing_command(id: &ObjectId, request: &Request) -> String {
 }
 
 /// Rejects the document of a user whose name is reserved, because a removed TLS user had it.
-/// Kafka has no revocation list, so a removed user's certificate would get the ACLs of a new user with its name.
+/// On a broker without the revocation list, a removed user's certificate would get the ACLs of a new user with its name.
 pub(super) fn reject_returning_user(step: &mut Step, id: &ObjectId, request: &Request) {
     let message = format!(
         "a removed user had this name, and its certificate would work again; choose another name, or if that \

@@ -394,7 +394,7 @@ pub(super) fn remove(step: &mut Step, id: &ObjectId, claim: &Claim, snapshot: &S
         return false;
     }
 
-    // A certificate cannot be revoked. So the claim stays, and reserves the name against a new user.
+    // The claim stays. It makes the operator revoke the certificate, and reserves the name against a new user.
     let has_certificate = claim.credential == Some(Credential::Certificate);
     if has_certificate {
         step.ownership = Ownership::Claim(claim.clone());

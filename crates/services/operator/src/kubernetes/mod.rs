@@ -125,7 +125,12 @@ impl Api {
 
     /// The URL of a collection or an object. `group` is such as `api/v1`, and `path` such as `secrets/alice`.
     pub(crate) fn url(&self, group: &str, path: &str) -> String {
-        format!("{}/{group}/namespaces/{}/{path}", self.server.url.trim_end_matches('/'), self.server.namespace)
+        self.url_in(&self.server.namespace, group, path)
+    }
+
+    /// The same in any namespace.
+    pub(crate) fn url_in(&self, namespace: &str, group: &str, path: &str) -> String {
+        format!("{}/{group}/namespaces/{namespace}/{path}", self.server.url.trim_end_matches('/'))
     }
 
     pub(crate) async fn get(&self, url: &str) -> Result<Value, Error> {

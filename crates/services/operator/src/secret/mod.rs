@@ -128,6 +128,11 @@ impl<'a> UserSecret<'a> {
         Ok(ending_ca.map(|end| format!("the clients CA expires on {}; renew its certificate", tls::day(end))))
     }
 
+    /// Removes the certificate, so that `ensure_certificate` issues another.
+    pub(crate) fn discard_certificate(&mut self) {
+        remove(&mut self.secret, "data", "user.crt");
+    }
+
     /// Replaces the credentials with a new key and a certificate that is valid for `days`.
     fn issue(&mut self, ca: Result<&ClientsCa, &String>, now: i64, days: i64) -> Result<(), Failure> {
         if self.is_foreign {

@@ -19,6 +19,7 @@ use super::evidence::{EXISTS, Evidence, UNLABELLED};
 use super::{Log, Worker, change_of};
 use crate::inventory::Removal;
 use crate::resource::{name_of, objects_of, plural, release_of};
+use crate::users::Secrets;
 
 const CONCURRENT_CHECKS: usize = 16;
 
@@ -76,6 +77,9 @@ impl Worker<'_> {
     /// Finds the objects whose resources were deleted while this replica did not watch.
     /// It schedules their removal, or else records them as orphaned.
     pub(super) async fn sweep(&mut self, kind: Kind) {
+        if kind == Kind::User {
+            self.revoke_removed_users().await;
+        }
         let owner = &self.term.settings.owner;
         let mut owned = match self.cluster.claims().await {
             Ok(claims) => claims,
@@ -113,6 +117,21 @@ impl Worker<'_> {
         // `end_sweep` lets later sweeps remove objects again, so it must wait until the orphans are recorded.
         if self.set_presence(orphans.into_iter().map(|id| (id, Presence::Orphaned)).collect()).await {
             self.term.inventory.borrow_mut().end_sweep(kind);
+        }
+    }
+
+    /// Revokes the certificates of the TLS users that the claims show as removed. After a failure, the next sweep tries
+    /// again.
+    async fn revoke_removed_users(&mut self) {
+        let claims = match self.cluster.claims().await {
+            Ok(claims) => claims,
+            Err(problem) => return warn!("cannot look for certificates to revoke: {}", problem.message),
+        };
+        let is_removed = |user: &str| {
+            claims.get(&ObjectId::new(Kind::User, &format!("User:CN={user}"))).is_some_and(Claim::is_reservation)
+        };
+        if let Err(failure) = Secrets::new(self.term.api, self.term.settings).revoke_removed(is_removed).await {
+            warn!("cannot update the revocation list: {}", failure.message);
         }
     }
 
@@ -198,6 +217,9 @@ impl Worker<'_> {
             Err(problem) => return warn!("cannot remove the objects of deleted resources: {}", problem.message),
         };
         self.log_changes(&plan);
+        if removals.iter().any(|removal| removal.kind == Kind::User) {
+            self.revoke_removed_users().await;
+        }
 
         for removal in removals {
             let objects = objects_of(removal.kind, &removal.object);
