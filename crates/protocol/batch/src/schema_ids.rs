@@ -87,7 +87,7 @@ const REMEMBERED: usize = 8;
 /// Passes the schemas of a batch's records to a judge, which returns true for those that it accepts.
 ///
 /// The judge sees every use of a schema that it has not accepted. It can see a record twice, because a batch that
-/// leaves the fast path is read again. Null keys and values name no schema.
+/// leaves the fast path is read again. Null keys and values name no schema, and neither do Connect's markers.
 pub struct SchemaScan<'j> {
     /// `None` if this part is not scanned.
     keys: Option<Accepted>,
@@ -123,6 +123,18 @@ impl<'j> SchemaScan<'j> {
     }
 }
 
+/// Whether a key or a value is a marker of Connect's change capture: the end of a read, or a key that fills in for a
+/// missing one. A marker is no data, so the topic's subject cannot have its schema. Its header alone is not enough,
+/// because applications forward headers.
+#[cold]
+#[inline(never)]
+fn is_marker(part: RecordPart, bytes: &[u8], record: &RecordView<'_>) -> bool {
+    const TEXT: &[u8] = b"__vltava.";
+    let announces =
+        |name: &[u8]| name == b"__vltava.read.end" || part == RecordPart::Key && name == b"__vltava.filler.key";
+    record.headers().any(|(name, _)| announces(name)) && bytes.windows(TEXT.len()).any(|window| window == TEXT)
+}
+
 impl Accepted {
     /// Checks the schema of `bytes`, the key or the value of the batch's record at `index`. A record header names the
     /// schema, or else the start of `bytes` does. The judge learns of any problem, so nothing is returned.
@@ -144,12 +156,15 @@ impl Accepted {
                 header = value;
             }
         }
-        let bytes = header.unwrap_or(bytes);
+        let named = header.unwrap_or(bytes);
 
         // The usual record repeats the last accepted id or GUID, which needs no parsing and no judge.
-        let repeats_id = self.last_id.as_ref().is_some_and(|start| bytes.first_chunk() == Some(start));
-        if !repeats_id && self.last_guid.as_ref().is_none_or(|start| bytes.first_chunk() != Some(start)) {
-            self.check_other(index, part, bytes, judge);
+        let repeats_id = self.last_id.as_ref().is_some_and(|start| named.first_chunk() == Some(start));
+        if !repeats_id
+            && self.last_guid.as_ref().is_none_or(|start| named.first_chunk() != Some(start))
+            && !is_marker(part, bytes, record)
+        {
+            self.check_other(index, part, named, judge);
         }
     }
 

@@ -86,3 +86,25 @@ fn scan_reports_every_invalid_key_and_value_in_every_codec() {
         }
     }
 }
+
+#[test]
+fn scan_passes_markers_but_not_data_with_their_headers() {
+    let marker = &b"\0\0\0\0\x07\x1a__vltava.read"[..];
+    let data = &b"data"[..];
+    let mut builder = BatchBuilder::new(0);
+    for (field, header) in
+        [(marker, "__vltava.read.end"), (marker, "__vltava.filler.key"), (data, "__vltava.read.end"), (marker, "trace")]
+    {
+        builder.append(0, Some(field), Some(field), &[(header.as_bytes(), None)]);
+    }
+
+    let mut reported = BTreeSet::new();
+    let mut judge = |found: SchemaUse| {
+        reported.insert((found.index, found.part.name()));
+        false
+    };
+    let mut scan = SchemaScan::new(true, true, &mut judge);
+    validate_produce_scanning(&builder.build().unwrap(), &ProduceRules::default(), 0, u64::MAX, Some(&mut scan))
+        .unwrap();
+    assert_eq!(Vec::from_iter(reported), [(1, "value"), (2, "key"), (2, "value"), (3, "key"), (3, "value")]);
+}
