@@ -119,7 +119,8 @@ impl TaskContext {
     }
 }
 
-/// A topic that was deleted and created again after a source had written to it.
+/// A topic that may lack records which a source has written to it, because it was deleted and created again, or because
+/// it was not [compacted](TaskHost::declare_table_topic).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecreatedTopic {
     /// The topic's name, after the transforms.
@@ -150,6 +151,10 @@ pub trait TaskHost: Send + Sync {
     fn take_recreated_topics(&self) -> Vec<RecreatedTopic> {
         Vec::new()
     }
+
+    /// For a source: declares that `topic`, as the transforms name it, has the changes of a table. Call this before the
+    /// table's records. If the table has a key, the worker compacts the topic, so that it keeps the current rows.
+    fn declare_table_topic(&self, _topic: &str, _has_key: bool) {}
 
     /// For a source that reads topics: reports that it waits for a partition of `topic` that has no leader. The task is
     /// stalled until it passes `None`.

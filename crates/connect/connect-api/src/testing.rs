@@ -19,6 +19,8 @@ pub struct Stored {
     pub committed: SinkOffsets,
     /// The records that a sink has rejected.
     pub rejected: Vec<(SinkRecord, Error)>,
+    /// The topics that a source has declared as those of tables, and whether each table has a key.
+    pub table_topics: std::collections::BTreeMap<String, bool>,
     /// The details of the task's status.
     pub details: serde_json::Map<String, serde_json::Value>,
 }
@@ -99,6 +101,10 @@ impl TaskHost for TestHost {
 
     fn loss_id(&self) -> Option<String> {
         self.3.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn declare_table_topic(&self, topic: &str, has_key: bool) {
+        self.stored().table_topics.insert(topic.to_owned(), has_key);
     }
 
     async fn interrupted(&self) {

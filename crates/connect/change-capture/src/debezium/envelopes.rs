@@ -6,8 +6,9 @@ use connect_api::read::{self, End, Part};
 use connect_api::{Config, Data, Error, Field, Header, Record, Result, Schema, Struct, Text, Type, Value, avro_name};
 use connector_support::hex::escape_unicode;
 
+use super::keys::{has_short_name, skipped_operations};
 use super::values::{data, enum_schema, optional, required, sort_as_java_hash_map, structure, uuid};
-use crate::incremental::AUTO_REPAIR;
+use crate::incremental::repairs_itself;
 
 /// The version of Debezium whose format the records have.
 pub(crate) const VERSION: Text = Text::from_static("3.7.1.Final");
@@ -19,6 +20,8 @@ const MARKER_PATH: [usize; 2] = [2, 4];
 
 pub(crate) const SKIPPED_TRUNCATE: &str =
     "a TRUNCATE was skipped, so copies keep the rows; set `skipped.operations=none`";
+/// Why a read follows a truncate event.
+pub(crate) const TRUNCATED: &str = "the table was truncated, and copies that skip that event keep the rows";
 
 /// A batch ends after this much input.
 pub(crate) const MAX_BATCH_BYTES: usize = 1 << 20;
@@ -130,9 +133,9 @@ pub(crate) fn read_end(topic: String, end: &End) -> Record {
 }
 
 /// Whether an optional field's schema has its column's default. Converters replace a null by that default, so it is
-/// kept only if `connector.class` is one of Debezium's class names, and not one of these short names.
+/// kept only if `connector.class` is one of Debezium's class names.
 pub(crate) fn has_optional_defaults(config: &Config) -> bool {
-    !matches!(config.text("connector.class"), "postgres" | "mysql" | "mariadb")
+    !has_short_name(config)
 }
 
 /// The events of the current transaction.
@@ -220,9 +223,9 @@ impl Envelopes {
                 .get("topic.heartbeat.name")
                 .map_or_else(|| join([config.text("topic.heartbeat.prefix"), prefix]), Text::from),
             headers: if config.flag("extended.headers.enabled") { context.map(header).into() } else { Vec::new() },
-            skipped: config.list("skipped.operations").into_iter().map(str::to_owned).collect(),
+            skipped: skipped_operations(config).into_iter().map(str::to_owned).collect(),
             has_tombstones: config.flag("tombstones.on.delete"),
-            keyless_header: config.flag(AUTO_REPAIR).then(|| text_header("__vltava.auto.repair", "true".to_owned())),
+            keyless_header: repairs_itself(config).then(|| text_header("__vltava.auto.repair", "true".to_owned())),
             skips_unchanged: config.flag("skip.messages.without.change"),
             counts: None,
             run_id,
@@ -276,7 +279,10 @@ impl Envelopes {
         ];
 
         let keyless = self.keyless_header.iter().filter(|_| key.value.is_null());
-        let headers = own_headers.into_iter().flatten().chain(self.headers.iter().chain(keyless).cloned()).collect();
+        // With `auto.repair`, a read follows each truncate, so a sink that skips the event need not report that.
+        let read = (op == "t" && self.keyless_header.is_some()).then(|| read_header(Part::Due));
+        let own_headers = own_headers.into_iter().flatten().chain(read);
+        let headers = own_headers.chain(self.headers.iter().chain(keyless).cloned()).collect();
         // A truncate has no key, and concerns the rows of every partition.
         let partition = (op == "t").then_some(Record::ALL_PARTITIONS);
         let record = Record { key, headers, partition, ..Record::new(topic.clone(), data(envelope, values)) };

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::coverage::Names;
 use super::packed::checksum;
 use super::selection::Patterns;
-use crate::incremental::{AUTO_REPAIR, Cause, Effect, Queue, Repairs};
+use crate::incremental::{Cause, Effect, Queue, Repairs, repairs_itself};
 
 /// The key of the source offset for the [`Formats`], as JSON text. Only a connector with `auto.repair` stores them.
 pub(crate) const OFFSET_KEY: &str = "vltava_formats";
@@ -46,7 +46,7 @@ impl Formats {
 
 /// The value for [`OFFSET_KEY`].
 pub(crate) fn encode(config: &Config) -> Result<Option<String>> {
-    let formats = config.flag(AUTO_REPAIR).then(|| Formats::of(config)).transpose()?;
+    let formats = repairs_itself(config).then(|| Formats::of(config)).transpose()?;
     Ok(formats.map(|formats| serde_json::json!(formats).to_string()))
 }
 

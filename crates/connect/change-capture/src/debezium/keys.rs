@@ -15,6 +15,25 @@ const UNSUPPORTED: Unsupported = &[
     ("transaction.metadata.factory", &["io.debezium.pipeline.txmetadata.DefaultTransactionMetadataFactory"]),
 ];
 
+/// The connectors' own names. Under them, the defaults keep a table's topic and its copies equal to the table. Under
+/// Debezium's class names, the defaults are Debezium's.
+const SHORT_NAMES: [&str; 3] = ["postgres", "mysql", "mariadb"];
+
+pub(crate) fn has_short_name(config: &Config) -> bool {
+    SHORT_NAMES.contains(&config.text("connector.class").trim())
+}
+
+/// Removes a key's default under the short names, where it depends on other keys.
+pub(crate) fn unset_under_short_names(key: Key) -> Key {
+    SHORT_NAMES.iter().fold(key, |key, name| key.default_under(name, ""))
+}
+
+/// The operations to leave out. Transforms expect rows and may merge tables, so with them a read stands in for a truncate.
+pub(crate) fn skipped_operations(config: &Config) -> Vec<&str> {
+    let is_unset = config.get("skipped.operations").is_none() && has_short_name(config);
+    if is_unset && !config.list("transforms").is_empty() { vec!["t"] } else { config.list("skipped.operations") }
+}
+
 pub(crate) fn text(name: &str, doc: &str) -> Key {
     Key::new(name, KeyType::String, doc)
 }
@@ -64,9 +83,11 @@ pub(crate) fn record_keys() -> Vec<Key> {
         text("topic.heartbeat.prefix", "The first part of the heartbeat topic's name.").default("__debezium-heartbeat"),
         text("topic.heartbeat.name", "The whole name of the heartbeat topic."),
         // These are Debezium's letters for create, update, delete and truncate.
-        Key::new("skipped.operations", KeyType::List, "The operations to leave out.")
-            .one_of(&["c", "u", "d", "t", "none"])
-            .default("t"),
+        unset_under_short_names(
+            Key::new("skipped.operations", KeyType::List, "The operations to leave out. Under the short name, none.")
+                .one_of(&["c", "u", "d", "t", "none"])
+                .default("t"),
+        ),
         flag("tombstones.on.delete", "true", "Writes a tombstone after each delete."),
         flag("skip.messages.without.change", "false", "Leaves out updates that change no captured column."),
         flag("provide.transaction.metadata", "false", "Writes BEGIN and END records, and numbers the changes."),
@@ -151,11 +172,12 @@ pub(crate) fn snapshot_query<'a>(config: &'a Config, table: &str) -> Option<&'a 
 }
 
 pub(crate) fn failure_key() -> Key {
-    choice(
+    let key = choice(
         "event.converting.failure.handling.mode",
         &["warn", "fail", "skip"],
         "Whether a value that does not fit its schema fails the task or becomes null.",
-    )
+    );
+    SHORT_NAMES.iter().fold(key, |key, name| key.default_under(name, "fail"))
 }
 
 /// Defines keys that are accepted but have no effect, for this `reason`. Spaces separate the names.

@@ -8,7 +8,8 @@ use connect_api::{Config, ConfigError, Error, Pattern, Result, Schema, Type, Val
 use connector_support::hex::hex;
 
 use super::column_ids::ColumnIds;
-use crate::incremental::AUTO_REPAIR;
+use super::keys::has_short_name;
+use crate::incremental::repairs_itself;
 
 const MAX_MASK_CHARS: usize = 1 << 20;
 const MAX_LOGGED_TABLES: usize = 1024;
@@ -236,12 +237,12 @@ impl Selection {
         Ok(!is_hidden)
     }
 
-    /// Checks a column of a key that the user has not chosen. `auto.repair` could publish all its values by itself.
-    /// So an excluded or masked key column is an error with `auto.repair`, and a warning without it.
+    /// Fails if a key that the user has not chosen would publish an excluded or masked column. Under Debezium's class
+    /// names that is only a warning, unless `auto.repair` could publish all the column's values by itself.
     pub(crate) fn check_key(&self, own: &str, rule: &str, schema: &Schema, config: &Config) -> Result<()> {
         if !self.hides(rule, schema.kind == Type::String)? {
             return Ok(());
-        } else if config.flag(AUTO_REPAIR) {
+        } else if has_short_name(config) || repairs_itself(config) {
             return Err(Error::fatal(format!("{own}: {HIDDEN_KEY}")));
         }
         config.warnings().warn(&format!("{own} (in key)"), HIDDEN_KEY);

@@ -23,9 +23,12 @@ mod written;
 
 use connect_api::{Config, ConfigError, Key, KeyType};
 
+use crate::debezium::keys::{has_short_name, unset_under_short_names};
+
 pub(crate) use queue::{GONE, Job, OFFSET_KEY, Progress, Queue};
 pub use queue::{replaced_topics, snapshot_outcome};
 pub(crate) use repairs::{Cause, Effect, Gap, KEY_DEFAULT, Repairs, check_size};
+pub(crate) use routes::declare_topic;
 pub(crate) use signal::{Action, Signal};
 pub(crate) use window::Window;
 pub(crate) use written::written_tables;
@@ -48,8 +51,14 @@ pub(crate) fn keys() -> Vec<Key> {
     // Such a key has no effect, for the given reason. It is declared so that Debezium's configurations stay valid.
     let ignored = |name, reason| text(name, "Accepted for compatibility with Debezium.").ignored(reason);
     vec![
-        Key::new(AUTO_REPAIR, KeyType::Boolean, "Reads a table again when its rows may have changed without events.")
+        unset_under_short_names(
+            Key::new(
+                AUTO_REPAIR,
+                KeyType::Boolean,
+                "Reads a table again when its rows may have changed without events. It is on under the short name.",
+            )
             .default("false"),
+        ),
         // The default is 10 GiB. A condition is a problem that is reported to the operator.
         Key::new(MAX_BYTES, KeyType::Long, "A larger table gets a condition, and a user decides about the read.")
             .default("10737418240")
@@ -68,6 +77,16 @@ pub(crate) fn keys() -> Vec<Key> {
         ignored("signal.kafka.poll.timeout.ms", "signals are read as they arrive"),
         ignored("signal.poll.interval.ms", "signals are read as they arrive"),
     ]
+}
+
+/// Whether `auto.repair` is on. Under the short names it is by default, unless other keys ask for only a part of the rows
+/// or of the changes.
+pub(crate) fn repairs_itself(config: &Config) -> bool {
+    if config.get(AUTO_REPAIR).is_some() {
+        return config.flag(AUTO_REPAIR);
+    }
+    let reads_and_streams = matches!(config.text("snapshot.mode"), "initial" | "always" | "when_needed");
+    has_short_name(config) && reads_and_streams && !routes::skips_changes(config)
 }
 
 /// Rejects `auto.repair` where a copy, a table that a sink builds from the events, cannot become equal to its source.
@@ -99,7 +118,7 @@ pub(crate) fn ineffective(config: &Config) -> Vec<ConfigError> {
             found.push(ConfigError::new(key, format!("it needs `{channel}` in `{CHANNELS}`")));
         }
     }
-    if !config.flag(AUTO_REPAIR) {
+    if !repairs_itself(config) {
         found.push(ConfigError::new(MAX_BYTES, format!("it needs `{AUTO_REPAIR}=true`")));
     }
     if config.list(CHANNELS).iter().any(|channel| !matches!(&*channel.to_lowercase(), "source" | "kafka")) {

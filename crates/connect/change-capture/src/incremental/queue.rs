@@ -146,6 +146,9 @@ pub(crate) struct Queue {
     /// The tables that `auto.repair` will read, and that have no job yet.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) due: BTreeMap<String, Cause>,
+    /// The tables that become due later, each with that time in milliseconds since 1970. Their events announce no read.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) later: BTreeMap<String, (i64, Cause)>,
     /// The last tables that were dropped or renamed, the oldest first. `DATABASE.` stands for all tables of a database.
     #[serde(skip_serializing_if = "VecDeque::is_empty")]
     gone: VecDeque<String>,
@@ -379,6 +382,10 @@ impl Queue {
         // The id is the time, but it increases even if the clock goes back.
         let id = now_us().max(self.last_read_id.map_or(0, |last| last.saturating_add(1)));
         self.last_read_id = Some(id);
+        // This read has all changes so far.
+        if let Some(job) = self.jobs.first() {
+            self.later.remove(&job.table);
+        }
         self.read = Some(Read { id, rows: 0, definition, has_key, starts });
         self.progress = Progress::default();
         Ok(())

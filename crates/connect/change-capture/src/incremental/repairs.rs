@@ -17,7 +17,8 @@ use tokio::time::Instant;
 
 use super::queue::{Job, MAX_DUE_TABLES, Queue, shorten};
 use super::routes::{Route, Routes, route};
-use super::{AUTO_REPAIR, MAX_BYTES};
+use super::{AUTO_REPAIR, MAX_BYTES, repairs_itself};
+use crate::debezium::keys::has_short_name;
 use crate::debezium::selection::Selection;
 
 /// A read starts after this time without DDL, or at the latest after [`MAX_DELAY`].
@@ -27,13 +28,25 @@ const MAX_DELAY: Duration = Duration::from_secs(120);
 const MAX_BURST: u32 = 30;
 const READ_INTERVAL: Duration = Duration::from_secs(600);
 
+/// The time between the reads for a table's changes without a key doubles within these limits, because such changes can
+/// go on for ever.
+const MIN_KEYLESS_GAP_MS: i64 = 10_000;
+const MAX_KEYLESS_GAP_MS: i64 = 24 * 3_600_000;
+/// The topic has a large value for a week after an event has left it out. The read must end before compaction removes it.
+const LARGE_VALUE_DELAY_MS: i64 = 3 * 24 * 3_600_000;
+
+const KEYLESS_CHANGE: &str = "an update or a delete has no key, so copies keep the earlier row; give the table a key";
+const OMITTED_VALUE: &str = "updates have left out large values that compaction would remove from the topic; set \
+    REPLICA IDENTITY FULL to avoid these reads";
+
 /// A key's schema has the defaults of its columns, and most formats put the schema or its id into the key.
 pub(crate) const KEY_DEFAULT: &str = "a column of the key has another default, so the keys may have other bytes, and \
     compaction then keeps deleted rows; if the topic is compacted, take a snapshot with --replace";
 
 const LOST_RECORDS: &str = "a restore or a failover of the cluster may have lost the last changes of this table";
 
-const RECREATED_TOPIC: &str = "the topic of this table was deleted and created again, so it lacks the earlier rows";
+const RECREATED_TOPIC: &str =
+    "the topic of this table may lack earlier rows, because it was deleted and created again, or was not compacted";
 
 /// What a change has done to the copies of a table.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -120,6 +133,9 @@ pub(crate) struct Repairs {
     waiting_since: Option<Instant>,
     /// For each table, when its earlier reads no longer count against the rate limit.
     rested_at: HashMap<String, Instant>,
+    /// For each table with changes without a key: the time of the last read for them, and the gap until the next.
+    keyless: HashMap<String, (i64, i64)>,
+    is_automatic: bool,
 }
 
 impl Repairs {
@@ -131,11 +147,13 @@ impl Repairs {
             last_schedule: now,
             waiting_since: None,
             rested_at: HashMap::new(),
+            keyless: HashMap::new(),
+            is_automatic: repairs_itself(config),
         }
     }
 
     pub(crate) fn is_automatic(&self) -> bool {
-        self.config.flag(AUTO_REPAIR)
+        self.is_automatic
     }
 
     /// Notes that a migration may still be running.
@@ -161,6 +179,45 @@ impl Repairs {
         let message =
             "a restart of the task, or a snapshot without a lock, may have repeated rows of this table without a key";
         self.report(queue, table, Cause::new(Effect::Unsure, table, "repeated", message));
+    }
+
+    /// Reports an update or a delete without a key, whose row no copy can find. Returns whether the queue has changed.
+    pub(crate) fn report_keyless_change(&mut self, queue: &mut Queue, table: &str, now_ms: i64) -> bool {
+        let is_planned = queue.later.get(table).is_some_and(|(_, cause)| cause.effect > Effect::Rewritten);
+        if !self.is_automatic || is_planned || queue.later.len() >= MAX_DUE_TABLES {
+            return false;
+        }
+        // A table that has been calm for long starts afresh.
+        self.keyless.retain(|_, (read_ms, _)| now_ms < *read_ms + 2 * MAX_KEYLESS_GAP_MS);
+        let (due_ms, gap_ms) = match self.keyless.get(table) {
+            Some((read_ms, gap_ms)) => (now_ms.max(read_ms + gap_ms), (gap_ms * 2).min(MAX_KEYLESS_GAP_MS)),
+            None => (now_ms, MIN_KEYLESS_GAP_MS),
+        };
+        self.keyless.insert(table.to_owned(), (due_ms, gap_ms));
+        queue.later.insert(table.to_owned(), (due_ms, Cause::new(Effect::Followed, table, "no key", KEYLESS_CHANGE)));
+        true
+    }
+
+    /// Reports an update that lacks an unchanged large value. Today's copies have that value, but one that is built after
+    /// the topic's compaction would not. Returns whether the queue has changed.
+    pub(crate) fn report_omitted_value(&self, queue: &mut Queue, table: &str, now_ms: i64) -> bool {
+        let is_wanted = self.is_automatic && !queue.later.contains_key(table) && has_short_name(&self.config);
+        if !is_wanted || queue.later.len() >= MAX_DUE_TABLES {
+            return false;
+        }
+        let cause = Cause::new(Effect::Rewritten, table, "large value", OMITTED_VALUE);
+        queue.later.insert(table.to_owned(), (now_ms + LARGE_VALUE_DELAY_MS, cause));
+        true
+    }
+
+    /// Makes the tables due whose time has come. Returns whether there were any.
+    pub(crate) fn release(&mut self, queue: &mut Queue, now_ms: i64) -> bool {
+        let released = Vec::from_iter(queue.later.extract_if(.., |_, (due_ms, _)| *due_ms <= now_ms));
+        let has_any = !released.is_empty();
+        for (table, (_, cause)) in released {
+            self.report(queue, &table, cause);
+        }
+        has_any
     }
 
     /// Reports a gap in the database's log, which may have affected any of the `captured` tables. Returns true if
@@ -220,7 +277,7 @@ impl Repairs {
         }
     }
 
-    /// Reports the `captured` tables whose topics were deleted and created again. The worker has stored a difference
+    /// Reports the `captured` tables whose topics may have lost earlier rows. The worker has stored a difference
     /// for each such topic. This replaces it with one for each table, which a read of that table ends.
     pub(crate) fn report_recreated(&mut self, queue: &mut Queue, topics: &[RecreatedTopic], captured: &[String]) {
         for table in captured {
@@ -378,6 +435,55 @@ mod tests {
         assert!((35..=37).contains(&reads), "{reads}");
         connector.migrate("s.a");
         assert_eq!(connector.run(620).await, ["s.a"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn endless_changes_without_a_key_cause_ever_fewer_reads() {
+        let mut connector = Connector::new(&[(AUTO_REPAIR, "true")]);
+        let mut days_of_reads = Vec::new();
+        for hour in 0..24 * 8 {
+            let now_ms = hour * 3_600_000;
+            if hour < 24 * 7 {
+                connector.repairs.report_keyless_change(&mut connector.queue, "s.a", now_ms);
+            }
+            if connector.repairs.release(&mut connector.queue, now_ms) {
+                assert_eq!(connector.run(10).await, ["s.a"]);
+                days_of_reads.push(hour / 24);
+            }
+        }
+        assert_eq!(days_of_reads[0], 0);
+        assert!(days_of_reads.ends_with(&[3, 4, 5, 6, 7]), "{days_of_reads:?}");
+        assert!(connector.queue.later.is_empty(), "a read follows the last change");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn omitted_large_value_is_read_before_compaction_also_across_restarts() {
+        let mut connector = Connector::new(&[(AUTO_REPAIR, "true"), ("connector.class", "postgres")]);
+        for now_ms in [0, LARGE_VALUE_DELAY_MS - 1] {
+            assert_eq!(connector.repairs.report_omitted_value(&mut connector.queue, "s.a", now_ms), now_ms == 0);
+            assert!(!connector.repairs.release(&mut connector.queue, now_ms));
+        }
+        let stored = (crate::incremental::OFFSET_KEY.to_owned(), connector.queue.write().into());
+        connector.queue = Queue::read(&[stored].into_iter().collect()).unwrap();
+        assert!(connector.repairs.release(&mut connector.queue, LARGE_VALUE_DELAY_MS));
+        assert_eq!(connector.run(10).await, ["s.a"]);
+    }
+
+    #[test]
+    fn short_names_repair_unless_the_keys_ask_for_a_part() {
+        for (class, key, expected) in [
+            ("postgres", ("snapshot.mode", "initial"), true),
+            ("mysql", ("snapshot.mode", "when_needed"), true),
+            ("io.debezium.connector.mysql.MySqlConnector", ("snapshot.mode", "initial"), false),
+            ("postgres", (AUTO_REPAIR, "false"), false),
+            ("postgres", ("snapshot.mode", "initial_only"), false),
+            ("postgres", ("snapshot.mode", "no_data"), false),
+            ("postgres", ("skipped.operations", "d"), false),
+        ] {
+            let connector = Connector::new(&[("connector.class", class), ("snapshot.mode", "initial"), key]);
+            assert_eq!(connector.repairs.is_automatic(), expected, "{class} {key:?}");
+            assert_eq!(crate::incremental::check(&connector.config), Ok(()));
+        }
     }
 
     #[tokio::test(start_paused = true)]

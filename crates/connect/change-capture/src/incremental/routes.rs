@@ -4,9 +4,9 @@
 
 use std::collections::HashMap;
 
-use connect_api::{Config, Pattern};
+use connect_api::{Config, Pattern, TaskHost};
 
-use crate::debezium::keys::snapshot_query;
+use crate::debezium::keys::{has_short_name, snapshot_query};
 use crate::debezium::topics::topic;
 
 /// The transforms that keep each record in its topic, with its headers.
@@ -69,6 +69,17 @@ pub(crate) fn route(config: &Config, table: &str) -> Route {
         }
     }
     topic.map_or(Route::Unknown, Route::Topic)
+}
+
+/// Has the worker keep the current rows in the topic of `SCHEMA.TABLE`. Topics under Debezium's class names expire as
+/// Debezium's do. So do those that are not meant to equal a table, where compaction would keep deleted rows for ever.
+pub(crate) fn declare_topic(host: &dyn TaskHost, config: &Config, table: &str, has_key: bool) {
+    if has_short_name(config)
+        && !skips_changes(config)
+        && let Route::Topic(topic) = route(config, table)
+    {
+        host.declare_table_topic(&topic, has_key);
+    }
 }
 
 /// Whether a transform applies to the records of a topic. `None` if that depends on more than the topic's name.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::routes::Routes;
-use super::{AUTO_REPAIR, Job};
+use super::{Job, repairs_itself};
 
 /// A signal as it arrives on any channel.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -122,7 +122,7 @@ impl Request {
         // A job that replaces rows makes sinks remove from their copies of the table the rows that it does not read. An
         // obstacle is a reason why such rows must stay, such as a topic that other tables share. It is an error if the
         // signal demands `replace`. With `auto.repair`, each job replaces rows unless it has an obstacle.
-        if self.replace || config.flag(AUTO_REPAIR) {
+        if self.replace || repairs_itself(config) {
             let routes = Routes::new(config, captured);
             for job in &mut jobs {
                 let obstacle = job.filter.as_ref().map(|_| "it has a filter").or_else(|| routes.obstacle(&job.table));

@@ -263,7 +263,10 @@ impl Capture {
         for name in &tables {
             // This fails if two tables would share a topic. MySQL's tables have no OID.
             self.topics.add(None, &name.database, &name.table, &settings.config)?;
-            let columns = self.describe(name).await?.unwrap_or_default().columns;
+            let Definition { columns, key, .. } = self.describe(name).await?.unwrap_or_default();
+            // The topics of tables that never change must keep their rows too.
+            let has_key = !key.is_empty() || settings.selection.has_key_columns(&name.to_string())?;
+            incremental::declare_topic(&*self.host, &settings.config, &name.to_string(), has_key);
             names.push(Names::new(&name.database, &name.table, columns.iter().map(|column| &column.name)));
             // `width` is in bytes, so this is a signed TINYINT.
             let is_tiny = |column: &Column| column.sql == SqlType::Integer { width: 1, is_unsigned: false };
@@ -415,6 +418,7 @@ impl Capture {
             self.repairs.report_recreated(&mut self.queue, &recreated, &captured);
         }
 
+        self.repairs.release(&mut self.queue, now_us() / 1000);
         if !self.repairs.is_ready(&self.queue) {
             return Ok(());
         }
@@ -464,7 +468,9 @@ impl Capture {
             &self.settings.config,
         );
         let ids = self.columns.get(&self.server.stored_name(name.clone()));
-        Table::new(definition, ids, &self.settings, &self.events.envelopes)
+        let table = Table::new(definition, ids, &self.settings, &self.events.envelopes)?;
+        incremental::declare_topic(&*self.host, &self.settings.config, &table.id, table.has_key());
+        Ok(table)
     }
 
     /// The `source` of rows that a query has read.

@@ -24,6 +24,7 @@ use super::rows::{self, Layout};
 use super::table::Table;
 use super::table_map::{self, TableMap};
 use super::{history, signals, unlogged};
+use crate::debezium::envelopes::now_us;
 use crate::debezium::time::SECOND_US;
 
 /// The code of the row event that has only the changed parts of JSON values.
@@ -287,6 +288,9 @@ impl<'a> Changes<'a> {
             // one from before that read. That tells a sink that the read sends the row again.
             let has_read = self.backfill.has_read(table);
             self.source.part = capture.queue.part_of(&table.id).map(|part| if has_read { Part::Due } else { part });
+            if op != "c" && !table.has_key() && mapped.is_captured && !has_read && !is_repeated {
+                capture.repairs.report_keyless_change(&mut capture.queue, &table.id, now_us() / 1000);
+            }
             match op {
                 _ if !mapped.is_captured => {}
                 "u" => capture.events.update(table, &first, &second, &self.source)?,

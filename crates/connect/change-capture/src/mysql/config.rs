@@ -156,7 +156,7 @@ fn type_keys(connector: MySqlConnector) -> Vec<Key> {
         Key::new("converters", KeyType::List, "Names whose `NAME.type` is Debezium's TinyIntOneToBooleanConverter."),
         text("column.propagate.source.type", "Patterns for `DATABASE.TABLE.COLUMN`. Their schemas get the SQL type."),
         text("datatype.propagate.source.type", "Patterns for `DATABASE.TABLE.TYPE`. Their schemas get the SQL type."),
-        keys::failure_key().default_under(connector.name, "fail"),
+        keys::failure_key(),
         inexact::key(&[connector.name]),
         text(ACCEPTED_DDL, "Patterns for the text or `FILE:POSITION` of DDL that does not stop a `strict` task."),
     ]

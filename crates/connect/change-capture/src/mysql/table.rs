@@ -149,8 +149,7 @@ impl Table {
         }
         let key = fields(if configured.is_empty() { &definition.key } else { &configured }, true)?;
         let row = fields(&captured, false)?;
-        // The table's own key can expose an excluded or masked column. That is a warning. With `auto.repair` it is an
-        // error, because the task may then read the whole table again unasked, and so publish every key.
+        // The table's own key can expose an excluded or masked column.
         for Conversion { index, codec, .. } in key.conversions.iter().filter(|_| configured.is_empty()) {
             selection.check_key(&names[*index], &rules[*index], &codec.schema, config)?;
         }

@@ -409,6 +409,16 @@ impl Capture {
         self.repairs.report_repeats(&mut self.queue, table);
     }
 
+    /// Reports an update or a delete without a key.
+    pub(super) fn report_keyless_change(&mut self, table: &str) {
+        self.has_queue_changed |= self.repairs.report_keyless_change(&mut self.queue, table, now_us() / 1000);
+    }
+
+    /// Reports an update that lacks an unchanged TOAST value.
+    pub(super) fn report_omitted_value(&mut self, table: &str) {
+        self.has_queue_changed |= self.repairs.report_omitted_value(&mut self.queue, table, now_us() / 1000);
+    }
+
     /// Reports a table that was dropped or renamed.
     pub(super) fn report_gone(&mut self, table: &str, cause: &Cause) {
         self.mark_changed();
@@ -430,6 +440,7 @@ impl Capture {
             self.repairs.report_recreated(&mut self.queue, &recreated, &captured);
         }
 
+        self.has_queue_changed |= self.repairs.release(&mut self.queue, now_us() / 1000);
         if !self.repairs.is_ready(&self.queue) {
             return Ok(());
         }
@@ -452,7 +463,9 @@ impl Capture {
         // This withdraws the warnings of the patterns that select this table.
         self.unmatched.note(&names, &self.settings.config);
         let ids = self.columns.ids(&definition);
-        Table::new(definition, ids, &self.settings, &self.events)
+        let table = Table::new(definition, ids, &self.settings, &self.events)?;
+        incremental::declare_topic(&*self.host, &self.settings.config, &table.id, table.is_keyed());
+        Ok(table)
     }
 
     pub(super) fn is_full(&self) -> bool {

@@ -31,6 +31,8 @@ pub(super) const UNSUPPORTED: keys::Unsupported = &[
     ("xmin.fetch.interval.ms", &["0"]),
 ];
 
+pub(super) const VIA_ROOT: &str = "publish.via.partition.root";
+
 /// Keys of Debezium that change no record.
 const TUNING: &str = "max.queue.size max.queue.size.in.bytes poll.interval.ms snapshot.max.threads snapshot.fetch.size \
     snapshot.delay.ms snapshot.lock.timeout.ms status.update.interval.ms slot.max.retries slot.retry.delay.ms \
@@ -101,7 +103,11 @@ fn replication_keys() -> Vec<Key> {
              With `auto`, a superuser creates it together with a publication for all tables.",
         )
         .default_under(super::CLASS, "never"),
-        flag("publish.via.partition.root", "false", "Creates a publication that reports partitions as their root."),
+        keys::unset_under_short_names(flag(
+            VIA_ROOT,
+            "false",
+            "Creates a publication that reports partitions as their root. It is on under the short name.",
+        )),
         choice(
             "snapshot.mode",
             &["initial", "always", "initial_only", "no_data", "never", "when_needed"],
@@ -181,6 +187,11 @@ impl Settings {
 
     pub(super) fn publication(&self) -> &str {
         self.config.text("publication.name")
+    }
+
+    /// Whether a new publication reports the changes of partitions under their root's name.
+    pub(super) fn publishes_via_root(&self) -> bool {
+        self.config.get(VIA_ROOT).map_or_else(|| keys::has_short_name(&self.config), |_| self.config.flag(VIA_ROOT))
     }
 
     pub(super) fn snapshot_mode(&self) -> &str {

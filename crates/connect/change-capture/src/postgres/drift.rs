@@ -24,7 +24,7 @@ use super::fingerprint::{Change, Fingerprint, Fingerprints, NEW_KEY, Observation
 use super::pgoutput::Relation;
 use super::publication;
 use crate::debezium::{coverage, packed};
-use crate::incremental::{Cause, Effect};
+use crate::incremental::{Cause, Effect, declare_topic};
 
 /// The key of the source offset for the fingerprints.
 pub(super) const OFFSET_KEY: &str = "vltava_tables";
@@ -100,18 +100,16 @@ impl Watcher {
     pub(super) async fn check_published(&mut self, tables: &[Listed]) -> Result<()> {
         let missing = publication::report(&self.catalog, &self.settings, tables).await?;
         let before = std::mem::take(&mut self.unpublished);
-        for table in tables.iter().filter(|table| missing.contains(&table.oid) || before.contains_key(&table.oid)) {
+        for table in tables.iter().filter(|table| missing.contains_key(&table.oid) || before.contains_key(&table.oid)) {
             let id = table.id();
             let mut is_stored = before.get(&table.oid) == Some(&true);
             // The table is published by now, so its warning ends.
-            if !missing.contains(&table.oid) {
+            let Some(message) = missing.get(&table.oid) else {
                 self.settings.config.warnings().withdraw(&format!("{id} (unpublished)"));
                 continue;
-            }
+            };
             // The copies of an empty table lack nothing yet, so it is checked again next time.
             if !is_stored && self.catalog.may_have_rows(table).await {
-                let message = "the publication lacks or has lacked the table, so its changes were not captured; add it and \
-                    take an incremental snapshot, or leave it out of the lists";
                 // The first two arguments form the difference's key, and the third names the table whose snapshot
                 // repairs it.
                 self.settings.copy_differs(&id, "unpublished", Some(&id), message);
@@ -167,6 +165,12 @@ impl Capture {
                 Some(before) => self.compare(&before, &observation, has_new_lists).await?,
                 None => self.compare_summary(stored, &observation),
             }
+        }
+
+        // The topics of tables that never change must keep their rows too.
+        for (table, fingerprint) in observation.fingerprints.tables.iter().filter(|(_, table)| table.is_reported) {
+            let has_key = !fingerprint.key.is_empty() || self.settings.selection.has_key_columns(table)?;
+            declare_topic(&*self.host, &self.settings.config, table, has_key);
         }
 
         self.remember(&observation);

@@ -113,7 +113,7 @@ pub(super) struct Fingerprint {
     /// The OID of its TOAST table, or 0. It is `None` unless the publication has truncates.
     toast: Option<u32>,
     /// The numbers of the key's columns.
-    key: Vec<i16>,
+    pub key: Vec<i16>,
     /// The columns whose default stands for the value of older rows.
     filled: Vec<String>,
     /// By their numbers.
@@ -349,6 +349,7 @@ impl Observation {
         let publication = publication::find(catalog, settings.publication()).await?.unwrap_or_default();
         let captured = publication::captured(&tables, settings)?;
         let oids: HashSet<u32> = captured.iter().map(|table| table.oid).collect();
+        let misnamed = publication.misnamed(&tables, &captured);
         // Events name either a partitioned table or its partitions, as `publish_via_partition_root` says.
         let reported = publication::reported_side(captured, publication.is_via_root);
         let reported: HashSet<u32> = reported.iter().map(|table| table.oid).collect();
@@ -372,7 +373,8 @@ impl Observation {
             let mut fingerprint: Fingerprint = serde_json::from_str(&get::<String>(&row, 1)?).map_err(Error::failed)?;
             fingerprint.is_reported = reported.contains(&table.oid);
             // `publication` and `tables` were read earlier, so only `listing` shows a table that has just been added.
-            fingerprint.is_published = publication.contains(table) || fingerprint.listing.is_some();
+            fingerprint.is_published =
+                (publication.contains(table) || fingerprint.listing.is_some()) && !misnamed.contains(&table.oid);
             fingerprints.tables.insert(table.id(), fingerprint);
         }
         Ok(Observation { began, fingerprints, listed })

@@ -185,5 +185,9 @@ async fn check_server(settings: &Settings) -> Result<Vec<ConfigError>> {
     // `plan` returns the statements that would set up the publication and the replica identities, or an inner error
     // that says why they must not run. Only that error is used here.
     errors.extend(publication::plan(&catalog, settings).await?.err());
+    // Debezium accepts such a configuration. Its task then raises a condition.
+    if keys::has_short_name(&settings.config) {
+        errors.extend(publication::check_partitions(&catalog, settings).await?);
+    }
     Ok(errors)
 }

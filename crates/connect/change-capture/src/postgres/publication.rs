@@ -6,10 +6,10 @@ use connect_api::{ConfigError, Result};
 use tokio_postgres::error::SqlState;
 
 use super::catalog::{Catalog, Listed, get};
-use super::config::Settings;
+use super::config::{Settings, VIA_ROOT};
 use super::connection::identifier;
 use super::{guard, sql_state};
-use crate::incremental::AUTO_REPAIR;
+use crate::incremental::repairs_itself;
 
 pub(super) const MODE: &str = "publication.autocreate.mode";
 /// The most tables that a message names.
@@ -90,6 +90,32 @@ impl Publication {
             && (self.has_all_tables || self.schemas.contains(&table.schema_oid) || is_in(&self.tables, table))
     }
 
+    /// The `captured` tables whose changes it reports under the name of a table that is not captured: that of a partition,
+    /// or of a root. `tables` has all tables.
+    pub(super) fn misnamed(&self, tables: &[Listed], captured: &[Listed]) -> BTreeSet<u32> {
+        let reported = reported_side(captured.to_vec(), self.is_via_root);
+        let oids = reported.iter().map(|table| table.oid);
+        if !self.is_via_root {
+            let with_partitions = BTreeSet::from_iter(tables.iter().flat_map(|table| &table.ancestors));
+            return oids.filter(|oid| with_partitions.contains(oid)).collect();
+        }
+        let published = tables.iter().filter(|table| table.is_partitioned && self.contains(table));
+        let roots = BTreeSet::from_iter(published.map(|table| table.oid));
+        let has_root = |table: &&Listed| table.ancestors.iter().any(|ancestor| roots.contains(ancestor));
+        reported.iter().filter(has_root).map(|table| table.oid).collect()
+    }
+
+    /// The problem of a [misnamed](Publication::misnamed) table, and the remedy.
+    fn misnaming(&self, settings: &Settings) -> String {
+        let other = if self.is_via_root { "its root" } else { "its partitions" };
+        format!(
+            "the publication reports the table's changes as those of {other}, which the lists leave out; capture \
+             {other} instead, or run ALTER PUBLICATION {} SET (publish_via_partition_root = {})",
+            identifier(settings.publication()),
+            !self.is_via_root
+        )
+    }
+
     /// Why PostgreSQL rejects updates and deletes on a table of this publication, and the remedy.
     fn blocks(&self, table: &Listed) -> Option<&'static str> {
         // These are the generated columns of the replica identity: `v` for a virtual one, and `s` for a stored one.
@@ -155,7 +181,7 @@ pub(super) async fn streamed(catalog: &Catalog, settings: &Settings) -> Result<V
     let tables = captured(&catalog.tables().await?, settings)?;
     let is_via_root = match find(catalog, settings.publication()).await? {
         Some(publication) => publication.is_via_root,
-        None => settings.config.flag("publish.via.partition.root"),
+        None => settings.publishes_via_root(),
     };
     Ok(reported_side(tables, is_via_root))
 }
@@ -170,6 +196,29 @@ pub(super) fn reported_side(mut tables: Vec<Listed>, is_via_root: bool) -> Vec<L
         tables.retain(|table| !ancestors.contains(&table.oid));
     }
     tables
+}
+
+/// The error for a captured table whose changes would never arrive, because the publication reports them under the name
+/// of a table that is not captured.
+pub(super) async fn check_partitions(catalog: &Catalog, settings: &Settings) -> Result<Option<ConfigError>> {
+    let existing = find(catalog, settings.publication()).await?;
+    let is_new = existing.is_none();
+    let publication = existing.unwrap_or_else(|| Publication {
+        has_all_tables: settings.config.text(MODE) == "all_tables",
+        is_via_root: settings.publishes_via_root(),
+        ..Publication::planned(catalog)
+    });
+    let tables = catalog.tables().await?;
+    let misnamed = publication.misnamed(&tables, &captured(&tables, settings)?);
+    let names = names(tables.iter().filter(|table| misnamed.contains(&table.oid)).map(Listed::id).collect());
+    let problem = match is_new {
+        true => format!(
+            "the changes would have the name of a table that the lists leave out; set this key to {}",
+            !publication.is_via_root
+        ),
+        false => publication.misnaming(settings),
+    };
+    Ok(names.map(|names| ConfigError::new(VIA_ROOT, format!("{names}: {problem}"))))
 }
 
 /// Adds the captured tables that a `filtered` publication lacks, unless that would block their updates. Returns the
@@ -219,7 +268,7 @@ pub(super) async fn plan(catalog: &Catalog, settings: &Settings) -> Result<Resul
     let is_new = existing.is_none() && settings.config.text(MODE) == "all_tables";
     let is_new_publication = true;
     let is_guarded =
-        is_new && settings.config.flag(AUTO_REPAIR) && guard::is_wanted(catalog, settings, is_new_publication).await?;
+        is_new && repairs_itself(&settings.config) && guard::is_wanted(catalog, settings, is_new_publication).await?;
     // `wants_full_identity` is true for the tables that `replica.identity.autoset.values` selects.
     for table in tables.iter_mut().filter(|table| !table.has_full_identity) {
         let selection = &settings.selection;
@@ -279,7 +328,7 @@ fn statement(
 ) -> Result<Option<String>, ConfigError> {
     let name = identifier(settings.publication());
     let reject = |why: &str| Err(ConfigError::new(MODE, format!("the publication {name} {why}")));
-    let via_root = settings.config.flag("publish.via.partition.root");
+    let via_root = settings.publishes_via_root();
     let generated = if target.has_stored_columns { ", publish_generated_columns = stored" } else { "" };
     let options = format!(" WITH (publish_via_partition_root = {via_root}{generated})");
 
@@ -337,9 +386,9 @@ fn check_identities<'a>(
 }
 
 /// Warns of the tables that the publication blocks, and of changes that it does not report. Returns the captured tables
-/// that it lacks.
-pub(super) async fn report(catalog: &Catalog, settings: &Settings, tables: &[Listed]) -> Result<BTreeSet<u32>> {
-    let mut missing = BTreeSet::new();
+/// whose changes do not arrive, each with the problem and its remedy.
+pub(super) async fn report(catalog: &Catalog, settings: &Settings, tables: &[Listed]) -> Result<BTreeMap<u32, String>> {
+    let mut missing = BTreeMap::new();
     let Some(publication) = find(catalog, settings.publication()).await? else { return Ok(missing) };
     // These two warnings are about a configuration key. `settings.warn` below warns once for each table and kind of
     // problem.
@@ -348,22 +397,28 @@ pub(super) async fn report(catalog: &Catalog, settings: &Settings, tables: &[Lis
         warnings
             .warn("publication.name", "the publication omits inserts, updates or deletes; check its `publish` option");
     }
-    if settings.config.flag("publish.via.partition.root") && !publication.is_via_root {
-        warnings
-            .warn("publish.via.partition.root", "the publication exists without this option; run ALTER PUBLICATION");
+    if settings.config.flag(VIA_ROOT) && !publication.is_via_root {
+        warnings.warn(VIA_ROOT, "the publication exists without this option; run ALTER PUBLICATION");
     }
+    let misnamed = publication.misnamed(tables, &captured(tables, settings)?);
     for table in tables {
-        if publication.contains(table) {
-            if let Err(error) = check_identities(&publication, [table].into_iter(), "do not publish them") {
-                settings.warn(&table.id(), "blocked", error.message);
-            }
-        } else if !table.is_partitioned && settings.selection.captures(&table.schema, &table.name)? {
-            // A partitioned table has no rows of its own, so only its partitions are reported.
-            let message = "the publication lacks the table, so its changes are not captured; add it, or leave it out \
-                of the lists";
-            settings.warn(&table.id(), "unpublished", message);
-            missing.insert(table.oid);
+        let is_published = publication.contains(table);
+        match check_identities(&publication, [table].into_iter().filter(|_| is_published), "do not publish them") {
+            Ok(()) => warnings.withdraw(&format!("{} (blocked)", table.id())),
+            Err(error) => settings.warn(&table.id(), "blocked", error.message),
         }
+        // A partitioned table has no rows of its own, so the publication can lack only its partitions.
+        let problem = if misnamed.contains(&table.oid) {
+            publication.misnaming(settings)
+        } else if !is_published && !table.is_partitioned && settings.selection.captures(&table.schema, &table.name)? {
+            "the publication lacks or has lacked the table, so its changes were not captured; add it and take an \
+             incremental snapshot, or leave it out of the lists"
+                .to_owned()
+        } else {
+            continue;
+        };
+        settings.warn(&table.id(), "unpublished", &problem);
+        missing.insert(table.oid, problem);
     }
     Ok(missing)
 }

@@ -10,7 +10,7 @@ use super::config::Settings;
 use super::connection::identifier;
 use super::offset::{Lsn, Offset};
 use super::wire::{Purpose, Wire};
-use crate::incremental::{AUTO_REPAIR, Gap};
+use crate::incremental::{Gap, repairs_itself};
 
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -132,7 +132,7 @@ pub(super) fn continuation(
     let trusts_slot = matches!(settings.config.text("offset.mismatch.strategy"), "trust_slot" | "trust_greater_lsn");
     let may_start_again = matches!(settings.snapshot_mode(), "when_needed" | "always");
     // With `auto.repair`, the connector reads tables again by itself if their copies downstream may differ from them.
-    let repairs = settings.config.flag(AUTO_REPAIR);
+    let repairs = repairs_itself(&settings.config);
     // Each arm either decides, or gives the slot's problem and the end of the changes that were missed.
     let (problem, end) = match confirmed {
         None if slot.is_none() => ("does not exist".to_owned(), wal_end),
@@ -194,7 +194,7 @@ fn start_again(message: String, remedy: &str, is_allowed: bool, settings: &Setti
     // This stores the warning `copy-differs`. The `None` means that it names no obstacle to `auto.repair`.
     gap.raise(&settings.config, None);
     let repair = ". Set `snapshot.mode=when_needed`, so that `auto.repair` reads all tables again";
-    Err(Error::fatal(gap.message + if settings.config.flag(AUTO_REPAIR) { repair } else { remedy }))
+    Err(Error::fatal(gap.message + if repairs_itself(&settings.config) { repair } else { remedy }))
 }
 
 /// A snapshot of the database that other connections can import while this value lives.

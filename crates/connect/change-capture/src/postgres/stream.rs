@@ -30,7 +30,7 @@ use super::table::Table;
 use super::types::SqlType;
 use super::visibility::{self, Streamed};
 use super::{signals, slot};
-use crate::debezium::envelopes::SKIPPED_TRUNCATE;
+use crate::debezium::envelopes::{SKIPPED_TRUNCATE, TRUNCATED};
 use crate::incremental::{Cause, Effect};
 
 /// The pause after the socket was empty. It turns many small reads and batches into a few large ones.
@@ -239,13 +239,13 @@ impl<'a> Stream<'a> {
                     self.backfill.release(self.capture, &self.offset, oid, None).await?;
                     let repeated = self.advance(lsn, "TRUNCATE");
                     if let Some(Some((_, table))) = self.tables.get(&oid) {
-                        // `t` is the code of a truncate in `skipped.operations`. Without its record, the copies keep
-                        // the rows that the table has lost.
-                        if self.capture.events.skips("t") && repeated.is_none() {
-                            self.capture.report(
-                                &table.id,
-                                Cause::new(Effect::Differs, &table.id, "truncate", SKIPPED_TRUNCATE),
-                            );
+                        // `t` is the code of a truncate in `skipped.operations`.
+                        let (effect, message) = match self.capture.events.skips("t") {
+                            true => (Effect::Differs, SKIPPED_TRUNCATE),
+                            false => (Effect::Followed, TRUNCATED),
+                        };
+                        if repeated.is_none() {
+                            self.capture.report(&table.id, Cause::new(effect, &table.id, "truncate", message));
                         }
                         // `part` is the header that relates a row to a new read of its table. A truncate has no row.
                         self.source.part = None;
@@ -471,6 +471,15 @@ impl<'a> Stream<'a> {
         // change's rows, the change does not count as a part of it.
         let has_read = self.backfill.has_read(change.table);
         self.source.part = self.capture.queue().part_of(&table.id).map(|part| if has_read { Part::Due } else { part });
+
+        let is_keyless = !table.is_keyed() || new.is_none() && old.is_some_and(|old| !table.has_key(old));
+        if is_keyless && !change.is_insert && !has_read {
+            self.capture.report_keyless_change(&table.id);
+        }
+        let is_omitted = |(index, cell): (usize, &Cell)| *cell == Cell::Unchanged && table.uses(index);
+        if new.is_some_and(|cells| cells.iter().enumerate().any(is_omitted)) {
+            self.capture.report_omitted_value(&table.id);
+        }
 
         let events = &mut self.capture.events;
         let source = &self.source;

@@ -140,8 +140,7 @@ impl Table {
                 format!("the key of {id} has a column of an unknown type; set `include.unknown.datatypes=true`");
             return Err(Error::fatal(message));
         }
-        // The table's own key can expose an excluded or masked column, which gets a warning. With `auto.repair`, it is
-        // an error, because the connector may then start a snapshot by itself, and so publish all the column's values.
+        // The table's own key can expose an excluded or masked column.
         for Conversion { index, field, .. } in key.iter().filter(|_| configured.is_empty()) {
             selection.check_key(&names[*index], &rules[*index], &field.schema, config)?;
         }
@@ -336,7 +335,8 @@ impl Table {
     fn report(&self, conversion: &Conversion, problem: &str, is_strict: bool) -> Result<()> {
         let message = format!("a value of {}.{} {problem}", self.id, conversion.field.name);
         if is_strict {
-            return Err(Error::fatal(message));
+            let way_on = "Outside a key, `event.converting.failure.handling.mode=warn` writes null in its place";
+            return Err(Error::fatal(format!("{message}. {way_on}")));
         }
         if !conversion.has_warned.swap(true, Ordering::Relaxed) {
             let outcome = "Such values become null, or the default of a required column, unless \

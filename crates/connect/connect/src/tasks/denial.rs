@@ -21,13 +21,26 @@ pub(super) async fn explain(error: Error, client: &str, admin: &Admin, monitor: 
 
 /// The same for a failure to look up or create a topic that the task is about to write. The grant includes Write, so
 /// that the task is not denied a second time.
-pub(super) async fn explain_creation(error: Error, topic: &str, admin: &Admin, monitor: &Monitor) -> Error {
+pub(super) async fn explain_creation(
+    error: Error,
+    topic: &str,
+    client: &str,
+    admin: &Admin,
+    monitor: &Monitor,
+) -> Error {
     if !error.message.contains(ErrorCode::TopicAuthorizationFailed.name()) {
         return error;
     }
     let operations = vec![AclOperation::Create, AclOperation::Write];
     let denial = Denial { kind: AclResourceType::Topic, name: topic.to_owned(), operations };
-    with_grant(error, &denial, "admin", admin, monitor).await
+    with_grant(error, &denial, client, admin, monitor).await
+}
+
+/// The grant that lets the principal of `admin` read and change the configuration of a topic.
+pub(super) async fn grant_of_configs(topic: &str, admin: &Admin) -> String {
+    // AlterConfigs implies DescribeConfigs.
+    let denial = Denial::new(AclOperation::AlterConfigs, AclResourceType::Topic, topic);
+    grant(&denial, Box::pin(activity::principal(admin)).await.as_deref())
 }
 
 /// The same for a failure to open a source's own offsets topic. `admin` is that of its producer.

@@ -389,7 +389,7 @@ impl DeadLetterQueue {
         let settings = &start.environment.settings;
         let admin = settings.admin(&start.spec.properties)?;
         if let Err(error) = DeadLetterQueue::create_if_missing(start, topic, &admin).await {
-            return Err(denial::explain_creation(error, topic, &admin, &start.control.monitor).await);
+            return Err(denial::explain_creation(error, topic, "admin", &admin, &start.control.monitor).await);
         }
         let producer = match producer {
             Some(producer) => producer.clone(),

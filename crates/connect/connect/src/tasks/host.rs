@@ -128,10 +128,15 @@ impl TaskHost for Host {
         loss_id.clone()
     }
 
-    /// The topics that have lost a source's records since the last call, because they were deleted and created again.
     fn take_recreated_topics(&self) -> Vec<RecreatedTopic> {
         let Services::Source { outputs, .. } = &self.services else { return Vec::new() };
         outputs.take_recreated()
+    }
+
+    fn declare_table_topic(&self, topic: &str, has_key: bool) {
+        if let Services::Source { outputs, .. } = &self.services {
+            outputs.declare_table(topic, has_key);
+        }
     }
 
     /// A source reports that it waits for a partition of `topic` that has no leader, or with `None` that this has

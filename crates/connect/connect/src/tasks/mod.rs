@@ -11,6 +11,7 @@
 //! | When are a sink's offsets committed? | `sink.rs` |
 //! | How is a failed task restarted? | `restart.rs` |
 //! | When does a task raise a condition? | `monitor.rs`, `observer.rs`, `leaders.rs`, `skips.rs` |
+//! | How does the topic of a captured table keep its rows? | `table_topics.rs` |
 //! | What notices a missing or recreated topic? | `output_topics.rs` for a source, `subscription.rs` for a sink |
 
 mod at_least_once;
@@ -35,6 +36,7 @@ mod sink;
 mod skips;
 mod source;
 mod subscription;
+mod table_topics;
 #[cfg(test)]
 mod tests;
 mod token_login;

@@ -71,7 +71,7 @@ pub(super) struct Monitor {
     stall_raised: Notify,
     last_stall: Mutex<Option<Stalled>>,
     /// The connector's stored differences, which the worker keeps in its offset store.
-    differences: Differences,
+    pub differences: Differences,
     /// The changes to `differences` that the task has reported and that are not stored yet.
     updates: Mutex<Updates>,
     /// Wakes `keep_storing_differences`.

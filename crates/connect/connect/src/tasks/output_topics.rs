@@ -53,6 +53,16 @@ pub(super) struct OutputTopics {
     needs_check: Notify,
     /// The recreated topics that the plug-in has not asked for yet.
     recreated: Mutex<BTreeSet<String>>,
+    tables: Mutex<DeclaredTables>,
+}
+
+/// The topics that the plug-in has declared as those of tables, for [`super::table_topics`].
+#[derive(Default)]
+struct DeclaredTables {
+    /// By topic, whether its table has had a key.
+    has_key: BTreeMap<String, bool>,
+    /// The topics whose configuration must be checked.
+    unchecked: BTreeSet<String>,
 }
 
 impl OutputTopics {
@@ -66,6 +76,7 @@ impl OutputTopics {
             used: Mutex::default(),
             needs_check,
             recreated: Mutex::default(),
+            tables: Mutex::default(),
         }
     }
 
@@ -79,6 +90,30 @@ impl OutputTopics {
             // The id of a new topic is recorded soon, without a wait for `CHECK_INTERVAL`.
             self.needs_check.notify_one();
         }
+    }
+
+    /// See [`TaskHost::declare_table_topic`](connect_api::TaskHost::declare_table_topic). A topic stays compacted when
+    /// its table loses the key.
+    pub fn declare_table(&self, topic: &str, has_key: bool) {
+        let mut tables = self.tables.lock();
+        if tables.has_key.get(topic).is_none_or(|had_key| has_key && !had_key) {
+            tables.has_key.insert(topic.to_owned(), has_key);
+            tables.unchecked.insert(topic.to_owned());
+        }
+    }
+
+    /// The topics of tables that were declared or recreated since the last call, and whether each table has a key.
+    pub fn take_unchecked_tables(&self) -> Vec<(String, bool)> {
+        let mut tables = self.tables.lock();
+        let unchecked = std::mem::take(&mut tables.unchecked);
+        unchecked.into_iter().filter_map(|topic| tables.has_key.get(&topic).map(|has_key| (topic, *has_key))).collect()
+    }
+
+    /// Reports that a topic may lack records that the source has written, so that the plug-in can write them again.
+    pub fn report_lost_records(&self, topic: &str, message: &str) {
+        // `None` means that the worker knows no table whose snapshot would repair the topic.
+        self.control.copy_differs(&difference_key(topic), None, message);
+        self.recreated.lock().insert(topic.to_owned());
     }
 
     /// Whether the topic is compacted. Without the permission DescribeConfigs, it is taken not to be.
@@ -210,10 +245,8 @@ impl OutputTopics {
         let cluster = self.admin.describe_cluster(include_fenced).await.map_err(Error::failed)?.cluster_id;
         // A mirror on another cluster has another id, but the same records.
         for name in current.keys().filter(|name| known.get(*name).is_some_and(|old| old.cluster == cluster)) {
-            // This records that the topic differs from its source. `None` means that no single table's snapshot would
-            // repair it.
-            self.control.copy_differs(&difference_key(name), None, RECREATED);
-            self.recreated.lock().insert(name.clone());
+            self.tables.lock().unchecked.insert(name.clone());
+            self.report_lost_records(name, RECREATED);
         }
         // The difference is stored first. With the new ids, no later run would find it.
         self.control.monitor.store_differences().await?;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use connect_api::{
-    Config, ConfigError, ConsumerRecord, Converter, Data, Encoded, Error, ErrorKind, Header, Key, KeyType, Predicate,
-    Properties, RawHeader, Record, Role, Step, Text, Transform, Value, Verdict, read,
+    Config, ConfigError, ConnectorType, ConsumerRecord, Converter, Data, Encoded, Error, ErrorKind, Header, Key,
+    KeyType, Predicate, Properties, RawHeader, Record, Role, Step, Text, Transform, Value, Verdict, read,
 };
 
 use super::TaskSettings;
@@ -103,6 +103,15 @@ fn converter_key(role: Role) -> &'static str {
     }
 }
 
+/// Whether `connector.class` is a source's short name. Under a Java class name, converters have that program's defaults.
+fn is_source_under_short_name(plugins: &Plugins, properties: &Properties) -> bool {
+    let Some(class) = properties.get("connector.class").map(|class| class.trim()) else { return false };
+    plugins.connector(class).is_ok_and(|connector| {
+        let short_name = connector.description().aliases.into_iter().find(|alias| !alias.contains('.'));
+        connector.connector_type() == ConnectorType::Source && short_name.as_deref() == Some(class)
+    })
+}
+
 /// A converter with its output buffer.
 struct Codec {
     converter: Box<dyn Converter>,
@@ -129,6 +138,14 @@ impl Codec {
             // certificate.
             let inherited = if is_own { identity.for_connector(&own) } else { identity.for_worker(&own) };
             properties.extend(inherited.into_iter().map(|(name, value)| (format!("{key}.{name}"), value)));
+        }
+        // Protobuf writes a null as 0 unless its field is `optional`. Keys are left alone, because another schema would
+        // change their bytes.
+        if role == Role::Value
+            && is_source_under_short_name(plugins, connector)
+            && !properties.contains_key("value.converter.wrapper.for.nullables")
+        {
+            properties.entry("value.converter.optional.for.nullables".to_owned()).or_insert_with(|| "true".to_owned());
         }
         let class =
             properties.entry(key.to_owned()).or_insert_with(|| settings.converter(key).to_owned()).trim().into();
@@ -396,12 +413,11 @@ impl Pipeline {
 /// Marks a record whose key is only there because its topic is compacted. Readers take it as a record without a key.
 const FILLER_KEY_HEADER: &str = "__vltava.filler.key";
 
-/// Gives a broadcast without a key, such as a truncate event, one that a compacted topic accepts. A broadcast is a
-/// record that is written to every partition of its topic. Each has its own key, because compaction must not replace
-/// one table's truncate with another's.
-pub(crate) fn add_filler_key(record: &mut Record, broadcast_id: i64) {
+/// Gives a record without a key, such as a truncate event, one that a compacted topic accepts. Each record needs its own
+/// `id`, because compaction must not replace one with another.
+pub(crate) fn add_filler_key(record: &mut Record, id: impl Display) {
     let text = |text: String| Data::new(connect_api::Schema::of(connect_api::Type::String), text);
-    record.key = text(format!("__vltava.broadcast.{broadcast_id}"));
+    record.key = text(format!("__vltava.{id}"));
     record.headers.push(Header { key: FILLER_KEY_HEADER.into(), data: text("true".to_owned()) });
 }
 

@@ -12,6 +12,7 @@ use super::host::Start;
 use super::keys::check_topic;
 use super::output_topics::OutputTopics;
 use super::pipeline::{Failure, Pipeline, Stage, add_filler_key, ends_read};
+use super::table_topics::TableTopics;
 use super::topics::{ActiveTopics, TopicCreator};
 use crate::offsets::Change;
 use crate::stores::log::send_error;
@@ -60,6 +61,7 @@ pub(super) struct Sender {
     last_topic: Option<Text>,
     /// `None` if the connector or the worker leaves the creation of topics to the broker.
     creator: Option<TopicCreator>,
+    tables: TableTopics,
     is_transactional: bool,
     /// A transform takes each record's topic from its content. Only then is an invalid name the fault of one record.
     routes_by_content: bool,
@@ -68,6 +70,8 @@ pub(super) struct Sender {
     clock: Clock,
     /// The last value of [`Record::BROADCAST_ID`].
     broadcast_id: i64,
+    /// The number of records that have got a filler key.
+    filled: u64,
 }
 
 impl Sender {
@@ -77,7 +81,9 @@ impl Sender {
         errors: Arc<ErrorHandler>,
         outputs: Arc<OutputTopics>,
     ) -> Result<Sender> {
+        let may_create = start.environment.settings.topic_creation;
         Ok(Sender {
+            tables: TableTopics::new(producer.clone(), outputs.clone(), start.control.clone(), may_create),
             producer,
             pipeline: start.pipeline()?,
             errors,
@@ -91,6 +97,7 @@ impl Sender {
             bytes: 0,
             clock: vltava_client::environment::clock(),
             broadcast_id: 0,
+            filled: 0,
         })
     }
 
@@ -102,6 +109,7 @@ impl Sender {
     /// acknowledgements.
     pub async fn send(&mut self, batch: SourceBatch) -> Result<Sent> {
         let SourceBatch { records, offsets, ticket, ends_transaction } = batch;
+        self.tables.check_declared().await?;
         self.control.metrics.add_batch(records.len());
         // Each batch reports its topics again, because a user may have reset the connector's list of topics.
         self.active.begin_batch();
@@ -174,10 +182,18 @@ impl Sender {
         }
         if self.last_topic.as_ref() != Some(&record.topic) {
             self.outputs.note(&record.topic);
+            if self.tables.is_missing(&record.topic) {
+                self.check_name(&record.topic)?;
+                Box::pin(self.tables.create(&record.topic, self.creator.as_ref())).await.map_err(produce_failure)?;
+            }
             self.last_topic = Some(record.topic.clone());
         }
         if record.partition == Some(Record::ALL_PARTITIONS) {
             return Box::pin(self.broadcast(record, now_ms)).await;
+        }
+        if self.tables.needs_filler_key(record) {
+            self.filled += 1;
+            add_filler_key(record, format_args!("row.{now_ms}.{}", self.filled));
         }
         self.produce(record, now_ms).await
     }
@@ -185,8 +201,8 @@ impl Sender {
     /// Writes a record to each partition of its topic. It waits for all deliveries but the last, which it returns.
     async fn broadcast(&mut self, record: &Record, now_ms: i64) -> Result<Option<Delivery>, Failure> {
         if let Some(creator) = self.creator.as_mut().filter(|creator| !creator.knows(&record.topic)) {
-            // Such a record does not show whether the others have keys, so the topic is created as configured.
-            let has_key = true;
+            // Such a record does not show whether the others have keys. In doubt, the topic is created as configured.
+            let has_key = self.tables.has_key(&record.topic).unwrap_or(true);
             creator.ensure(&record.topic, has_key).await.map_err(produce_failure)?;
         }
 
@@ -196,8 +212,10 @@ impl Sender {
         // restarts.
         self.broadcast_id = now_ms.max(self.broadcast_id + 1);
         // A compacted topic rejects a record without a key.
-        if record.key.value.is_null() && self.outputs.is_compacted(&record.topic).await.map_err(produce_failure)? {
-            add_filler_key(&mut copy, self.broadcast_id);
+        if self.tables.needs_filler_key(record)
+            || record.key.value.is_null() && self.outputs.is_compacted(&record.topic).await.map_err(produce_failure)?
+        {
+            add_filler_key(&mut copy, format_args!("broadcast.{}", self.broadcast_id));
         }
 
         // These headers let a reader recognize the copies of one record.

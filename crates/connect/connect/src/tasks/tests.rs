@@ -4,3 +4,4 @@ mod fixtures;
 mod problems;
 mod sinks;
 mod sources;
+mod table_topics;

@@ -110,7 +110,7 @@ impl Group {
 
 /// Creates a source's topics before their first records.
 pub(super) struct TopicCreator {
-    admin: Admin,
+    pub admin: Admin,
     groups: Vec<Group>,
     known: HashSet<String>,
     control: Arc<Control>,
@@ -137,7 +137,9 @@ impl TopicCreator {
     pub async fn ensure(&mut self, topic: &str, has_key: bool) -> Result<()> {
         if let Err(error) = self.create_if_missing(topic, has_key).await {
             // If the error is a denial, `explain_creation` adds the permissions that the task needs.
-            return Err(super::denial::explain_creation(error, topic, &self.admin, &self.control.monitor).await);
+            return Err(
+                super::denial::explain_creation(error, topic, "admin", &self.admin, &self.control.monitor).await
+            );
         }
         if self.known.len() >= MAX_KNOWN_TOPICS {
             self.known.clear();
@@ -146,13 +148,18 @@ impl TopicCreator {
         Ok(())
     }
 
-    /// Creates the topic from the first group that matches, or else from the default group, which is last.
+    /// The topic as the first group that matches would create it, or else the default group, which is last. The second
+    /// value is the start of that group's keys.
+    pub fn plan(&self, topic: &str) -> (NewTopic, &str) {
+        let group = self.groups.iter().find(|group| group.matches(topic)).or(self.groups.last());
+        let group = group.expect("a creator has the default group");
+        (NewTopic { name: topic.to_owned(), ..group.template.clone() }, &group.prefix)
+    }
+
     async fn create_if_missing(&self, topic: &str, has_key: bool) -> Result<()> {
         // `partition_count` returns `None` if the topic does not exist.
-        if partition_count(&self.admin, topic).await?.is_none()
-            && let Some(group) = self.groups.iter().find(|group| group.matches(topic)).or(self.groups.last())
-        {
-            let mut new = NewTopic { name: topic.to_owned(), ..group.template.clone() };
+        if partition_count(&self.admin, topic).await?.is_none() {
+            let (mut new, prefix) = self.plan(topic);
             // A compacted topic would reject a record without a key, so the policy becomes `delete`. If the user's
             // policy lacked `delete`, the user wants no retention limit.
             if let Some(policy) =
@@ -164,7 +171,7 @@ impl TopicCreator {
                 }
                 tracing::warn!(topic, "creating the topic without compaction, because its first record has no key");
             }
-            create_topic(&self.admin, new, &group.prefix).await?;
+            create_topic(&self.admin, new, prefix).await?;
         }
         Ok(())
     }

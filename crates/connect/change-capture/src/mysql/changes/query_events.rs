@@ -10,7 +10,7 @@ use std::sync::Arc;
 use connect_api::{Error, Result, Text};
 
 use super::{Changes, EXCLUDED, Mapped};
-use crate::debezium::envelopes::SKIPPED_TRUNCATE;
+use crate::debezium::envelopes::{SKIPPED_TRUNCATE, TRUNCATED};
 use crate::debezium::selection::is_work_table;
 use crate::incremental::{Cause, Effect, KEY_DEFAULT};
 use crate::mysql::binlog::Event;
@@ -86,6 +86,9 @@ impl Changes<'_> {
                     // `t` is TRUNCATE in `skipped.operations`.
                     if self.capture.events.envelopes.skips("t") {
                         self.report_ddl(&name, "truncate", SKIPPED_TRUNCATE, &sql, Effect::Differs).await?;
+                    } else if self.capture.repairs.is_automatic() {
+                        let cause = Cause::new(Effect::Followed, &name, "truncate", TRUNCATED);
+                        Box::pin(self.capture.report(&name, cause)).await?;
                     }
                     // This drops the chunk that an incremental snapshot has read of the table. Only a rename would make
                     // it start the table again.

@@ -110,6 +110,9 @@ impl Connector for TestConnector {
         if self.0 == ConnectorType::Sink {
             return Ok(Task::Sink(Box::new(BufferingSink { world, host, buffer: Vec::new() })));
         }
+        if context.connector.config.flag("is.table") {
+            host.declare_table_topic("lines", true);
+        }
         host.set_detail("logins", json!([{ "password": "hunter2" }]));
         let offset = host.offset(&SourcePartition::new()).await?;
         let position = offset.map_or(0, |offset| offset["position"].as_u64().unwrap() as usize);

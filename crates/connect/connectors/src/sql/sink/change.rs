@@ -132,7 +132,8 @@ impl<'a> Change<'a> {
 
         let table = settings.naming.table(&record.record.topic, value.get("source"))?;
         let may_evolve = settings.adds_columns && (is_event || is_captured(&record.record));
-        let part = part_of(record);
+        // A truncate has no row that a read could replace.
+        let part = part_of(record).filter(|_| action != Action::Truncate);
         Ok(Some(Change {
             table,
             action,
@@ -144,7 +145,7 @@ impl<'a> Change<'a> {
             part,
             // `follows_reads` is true if the settings make the table an exact copy of its source. With `pk.mode=none`,
             // that holds only for records without a key.
-            is_mirrored: settings.follows_reads(record.origin.key.is_some()),
+            is_mirrored: settings.follows_reads(has_key(record)),
             logged: Logged::default(),
             record: &record.record,
         }))
@@ -192,6 +193,11 @@ pub(super) fn json_header(record: &Record, name: &str) -> Option<Value> {
 fn names_varbit_key(record: &Record, field: &str) -> bool {
     let Some(Value::Array(names)) = json_header(record, "__vltava.varbit.keys") else { return false };
     names.iter().any(|name| name.as_str() == Some(field))
+}
+
+/// Whether the record has a key in Kafka, other than one that is only there because its topic is compacted.
+pub(super) fn has_key(record: &SinkRecord) -> bool {
+    record.origin.key.is_some() && raw_header(record, "__vltava.filler.key").is_none()
 }
 
 /// How a record relates to a new read of its source table.

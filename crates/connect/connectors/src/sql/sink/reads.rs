@@ -16,7 +16,7 @@ use std::sync::Arc;
 use connect_api::read::Part;
 use connect_api::{Error, ErrorKind, Result, SinkRecord, Value};
 
-use super::change::part_of;
+use super::change::{has_key, part_of};
 use super::config::{Action, Settings};
 use super::evolve::{Alteration, digest};
 use super::session::Rejected;
@@ -170,7 +170,7 @@ impl Sides {
         let part = |operation: &Operation| {
             let record = records[operation.index];
             let is_row = !matches!(operation.action, Action::Delete | Action::Truncate);
-            part_of(record).filter(|_| is_row && settings.follows_reads(record.origin.key.is_some()))
+            part_of(record).filter(|_| is_row && settings.follows_reads(has_key(record)))
         };
 
         let mut notes = Vec::new();

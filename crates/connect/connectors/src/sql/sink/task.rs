@@ -25,8 +25,8 @@ use connect_api::{
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 
-use super::change::{awaits_key, end_of, is_truncate, part_of};
-use super::config::{Action, Deletes, Settings};
+use super::change::{awaits_key, end_of, has_key, is_truncate, part_of};
+use super::config::{Action, Deletes, KeyMode, Settings};
 use super::conflicts::Conflicts;
 use super::identity::Identities;
 use super::moves;
@@ -390,7 +390,7 @@ impl SqlSinkTask {
                 session.tables.forget();
                 let record = records[index];
                 // `Part::Due` says that a new read will send this row again.
-                if part_of(record) == Some(Part::Due) && self.settings.follows_reads(record.origin.key.is_some()) {
+                if part_of(record) == Some(Part::Due) && self.settings.follows_reads(has_key(record)) {
                     self.context.host.skip(record, "it does not fit, and the connector reads its table again");
                     let message = "the sink has skipped a change that does not fit. The read of its table that the \
                         connector has announced replaces it";
@@ -554,7 +554,10 @@ impl SqlSinkTask {
     fn report(&self, records: &[&SinkRecord], operations: &[Operation], skipped: &[usize], unmatched: &[usize]) {
         let Self { context, settings, .. } = self;
         for record in skipped.iter().map(|index| records[*index]) {
-            if is_truncate(&record.record) {
+            // The end of the announced read removes the rows, or reports why it cannot.
+            let awaits_read =
+                part_of(record) == Some(Part::Due) && settings.follows_reads(settings.key_mode != KeyMode::None);
+            if is_truncate(&record.record) && !awaits_read {
                 let message = "a truncate was skipped, so the table keeps its rows; set `truncate.enabled=true`, empty the \
                     table, and take a snapshot of its source";
                 settings.warnings.copy_differs(&format!("{} (truncate)", record.origin.partition.topic), None, message);

@@ -2,6 +2,7 @@
 
 mod changes;
 mod coverage;
+mod defaults;
 mod incremental;
 mod repairs;
 mod resume;

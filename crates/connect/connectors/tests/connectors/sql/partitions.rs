@@ -561,6 +561,20 @@ async fn rows_without_a_key_are_skipped_only_if_the_connector_repairs() {
 }
 
 #[tokio::test]
+async fn skipped_truncate_is_reported_unless_a_read_follows() {
+    for (part, expected) in [(None, &["t (truncate)"][..]), (Some(Part::Due), &[])] {
+        let (group, mut topic) =
+            (Arc::new(Group { keys: vec![("truncate.enabled", "false")], ..Group::default() }), Topic::default());
+        topic.set(0, 0, Some("v".to_owned()));
+        topic.part = part;
+        topic.truncate(PARTITIONS);
+        let database = Database::sqlite();
+        Member::start(&group, &database, &[0]).await.step(&group, &topic, 0, 2).await;
+        assert_eq!(Vec::from_iter(group.host.warnings().messages().into_keys()), expected);
+    }
+}
+
+#[tokio::test]
 async fn read_that_is_not_applied_names_the_further_column() {
     let Some(database) = Database::postgres().await else { return };
     let (group, mut topic) = (Group::evolving(), Topic::default());
