@@ -93,5 +93,6 @@ pub(crate) const KEYS: &[Key] = rows! { Group;
     "vltava.share.delivery.delay.ms" Long = Is("0"), AtLeast(0), Medium, PerResource, Yes;
         "A record is first delivered this long after the largest timestamp of its batch, in milliseconds."
     "vltava.share.deleted.records.dismissed.ms" Long = Is("0"), AtLeast(0), Low, PerResource, Yes;
-        "Dismisses the condition `share-records-deleted` for deletions up to this time, in milliseconds since 1970."
+        "Dismisses the conditions `share-records-deleted` and `share-records-skipped` for losses up to this time, in \
+         milliseconds since 1970."
 };

@@ -74,6 +74,16 @@ kinds! {
              if the group is no longer used, delete it",
         );
 
+    /// A share group without a dead letter topic has [skipped records](../how-to/queues.md#skipped-records) after their last attempt.
+    SHARE_RECORDS_SKIPPED = Kind::error("share-records-skipped")
+        .affects_clients()
+        .never_clears_by_itself()
+        .problem("group {group} has skipped records of {topic} that failed in every attempt")
+        .remedy(
+            "produce them again if they are needed, give the group a dead letter topic, and dismiss this and the group's \
+             earlier losses with `vltava configs alter --group {group} --set vltava.share.deleted.records.dismissed.ms={time}`",
+        );
+
     /// A share partition's window is full, and has not moved for longer than a lock lasts.
     SHARE_WINDOW_BLOCKED = Kind::warning("share-window-blocked")
         .affects_clients()

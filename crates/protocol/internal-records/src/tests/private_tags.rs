@@ -20,6 +20,7 @@ const NUMBERS: &[(u32, &str)] = &[
     (10_005, "ShareLoad"),
     (10_006, "ShareDeletedTopics"),
     (10_007, "IneligibleHolders"),
+    (10_008, "ShareSkippedRecords"),
     (10_010, "LogReport"),
     (10_011, "Fitness"),
     (10_016, "Rebooted"),
@@ -142,6 +143,9 @@ fn values_have_the_bytes_of_released_builds() {
         ShareSnapshotValue, share_deleted_records, set_share_deleted_records, 10_004:
             "0000000000000001 0000000000000002 0000000000000003" =
                 ShareDeletedRecordsField { count: 1, first_ms: 2, last_ms: 3 };
+        ShareSnapshotValue, share_skipped_records, set_share_skipped_records, 10_008:
+            "0000000000000001 0000000000000002 0000000000000003 0000000000000004 0000000000000005" =
+                ShareSkippedRecordsField { count: 1, first_ms: 2, last_ms: 3, lowest_offset: 4, highest_offset: 5 };
         PartitionRecord, unclean_elections, set_unclean_elections, 10_003:
             "ffffffff 00000002" = UncleanElectionsField { older: -1, last: 2 };
         PartitionRecord, clean_since, set_clean_since, 10_047:

@@ -22,6 +22,7 @@ mod maintenance;
 mod operation;
 mod order;
 mod record;
+mod skipped;
 mod soft;
 mod state;
 #[cfg(test)]
@@ -33,5 +34,6 @@ pub use log_epoch::LogEpoch;
 pub use operation::Operation;
 pub use order::OrderId;
 pub use record::ShareStateRecord;
+pub use skipped::SkippedRecords;
 pub use soft::{CoordinatorOptions, PartitionView, Soft};
 pub use state::{ShareKey, ShareState, merge};

@@ -144,8 +144,8 @@ fn initialize(
 
     let partition_epoch = soft.partitions.leader_epoch(key.topic_id, key.partition);
     // `complete_count` is unknown until a leader has chosen the start offset. `log_epoch` lets a leader detect a later
-    // truncation below the start offset, which cannot happen at offset 0. The count of records that were deleted
-    // unfinished outlasts a reset.
+    // truncation below the start offset, which cannot happen at offset 0. The counts of deleted and skipped records
+    // outlast a reset.
     let state = ShareState {
         state_epoch: stored.map_or(state_epoch, |stored| stored.state_epoch.max(state_epoch)),
         leader_epoch: stored.map_or(NO_EPOCH, |stored| stored.leader_epoch),
@@ -153,6 +153,7 @@ fn initialize(
         complete_count: if start_offset == NO_OFFSET { -1 } else { 0 },
         log_epoch: if start_offset > 0 { partition_epoch.map(LogEpoch::Reset) } else { None },
         deleted: stored.and_then(|stored| stored.deleted),
+        skipped: stored.and_then(|stored| stored.skipped),
         batches: Vec::new(),
     };
     Ok(Some(snapshot(entry, state, now)))
@@ -203,9 +204,10 @@ fn write(entry: &Entry, soft: &Soft, now: Now, change: &ShareState) -> Value {
     let header = stored.header_after(change);
     // Merging with nothing sorts the change's batches, and cuts them off at the start offset.
     let batches = merge(&[], &change.batches, header.start_offset);
-    // An update carries the count of deleted records only if that has changed.
+    // An update carries the count of deleted or skipped records only if that has changed.
     let deleted = if header.deleted == stored.deleted { None } else { header.deleted };
-    Value::Update { snapshot_epoch: entry.current.epoch, change: ShareState { batches, deleted, ..header } }
+    let skipped = if header.skipped == stored.skipped { None } else { header.skipped };
+    Value::Update { snapshot_epoch: entry.current.epoch, change: ShareState { batches, deleted, skipped, ..header } }
 }
 
 /// The next snapshot of an entry, which keeps its fence.

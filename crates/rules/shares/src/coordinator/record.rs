@@ -10,13 +10,13 @@ use internal_records::{
 use types::{NO_OFFSET, Offset, TimestampMs};
 
 use super::order::Fence;
-use super::{DeletedRecords, LogEpoch, OrderId, ShareKey, ShareState};
+use super::{DeletedRecords, LogEpoch, OrderId, ShareKey, ShareState, SkippedRecords};
 use crate::{decode_batches, encode_batches};
 
 /// The only version of the values.
 const VALUE_VERSION: i16 = 0;
 /// An upper bound for a record and its batch header, without the group id and the state batches.
-const FRAME_BYTES: usize = 244;
+const FRAME_BYTES: usize = 287;
 /// The encoded size of a state batch.
 const BATCH_BYTES: usize = 20;
 const UNKNOWN_STATE: &str = "unknown delivery state";
@@ -100,6 +100,7 @@ impl ShareStateRecord {
                 }));
                 value.set_share_log_epoch(state.log_epoch.map(LogEpoch::to_field));
                 value.set_share_deleted_records(state.deleted.map(DeletedRecords::to_field));
+                value.set_share_skipped_records(state.skipped.map(SkippedRecords::to_field));
                 Some(encode_value(&value, VALUE_VERSION)?)
             }
             // An update has one change, and the epoch of the snapshot that it follows.
@@ -114,6 +115,7 @@ impl ShareStateRecord {
                 };
                 value.set_share_log_epoch(change.log_epoch.map(LogEpoch::to_field));
                 value.set_share_deleted_records(change.deleted.map(DeletedRecords::to_field));
+                value.set_share_skipped_records(change.skipped.map(SkippedRecords::to_field));
                 Some(encode_value(&value, VALUE_VERSION)?)
             }
             Value::Tombstone => None,
@@ -147,6 +149,7 @@ fn decode_snapshot(bytes: Bytes) -> Result<Value, CodecError> {
     let state = ShareState {
         log_epoch: value.share_log_epoch().and_then(LogEpoch::from_field),
         deleted: value.share_deleted_records().map(DeletedRecords::from_field),
+        skipped: value.share_skipped_records().map(SkippedRecords::from_field),
         state_epoch: value.state_epoch,
         leader_epoch: value.leader_epoch,
         start_offset: value.start_offset,
@@ -171,6 +174,7 @@ fn decode_update(bytes: Bytes) -> Result<Value, CodecError> {
     let change = ShareState {
         log_epoch: value.share_log_epoch().and_then(LogEpoch::from_field),
         deleted: value.share_deleted_records().map(DeletedRecords::from_field),
+        skipped: value.share_skipped_records().map(SkippedRecords::from_field),
         leader_epoch: value.leader_epoch,
         start_offset: value.start_offset,
         complete_count: value.delivery_complete_count,

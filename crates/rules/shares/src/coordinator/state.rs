@@ -5,7 +5,7 @@ use std::fmt;
 
 use types::{LeaderEpoch, NO_EPOCH, NO_OFFSET, Offset, Str, Uuid};
 
-use super::{DeletedRecords, LogEpoch};
+use super::{DeletedRecords, LogEpoch, SkippedRecords};
 use crate::StateBatch;
 
 /// Names a share partition. Its text form selects the coordinator.
@@ -51,6 +51,8 @@ pub struct ShareState {
     pub log_epoch: Option<LogEpoch>,
     /// The records that were deleted before they were finished.
     pub deleted: Option<DeletedRecords>,
+    /// The records that reached the delivery limit and got no dead letter.
+    pub skipped: Option<SkippedRecords>,
     /// The states of records from the start offset on.
     pub batches: Vec<StateBatch>,
 }
@@ -64,6 +66,7 @@ impl Default for ShareState {
             complete_count: -1,
             log_epoch: None,
             deleted: None,
+            skipped: None,
             batches: Vec::new(),
         }
     }
@@ -98,6 +101,7 @@ impl ShareState {
             complete_count: if is_late { self.complete_count } else { change.complete_count },
             log_epoch,
             deleted: self.deleted.max(change.deleted),
+            skipped: self.skipped.max(change.skipped),
             batches: Vec::new(),
         }
     }

@@ -130,6 +130,7 @@ fn write(start_offset: Offset, batches: Vec<StateBatch>) -> Operation {
         complete_count: 0,
         log_epoch,
         deleted: None,
+        skipped: None,
         batches,
     })
 }
@@ -311,6 +312,27 @@ fn deleted_records_survive_late_writes_resets_and_failovers() {
     it.idle();
     it.fail_over();
     assert_eq!(it.ask(0, Operation::Read(3)).unwrap().deleted, Some(second));
+}
+
+#[test]
+fn skipped_records_survive_late_writes_resets_and_failovers() {
+    let mut it = Driver::new();
+    it.start(0);
+    let at = |offset| crate::partition::Skipped { count: 1, lowest: offset, highest: offset };
+    let first = SkippedRecords::add(None, at(7), 100, 0);
+    let second = SkippedRecords::add(Some(first), at(3), 100, 0);
+    assert_eq!((second.tally.count, second.lowest, second.highest), (2, 3, 7));
+    let after_dismissal = SkippedRecords::add(Some(second), at(9), 200, second.tally.last_ms);
+    assert_eq!((after_dismissal.tally.count, after_dismissal.lowest, after_dismissal.highest), (1, 9, 9));
+
+    for skipped in [Some(first), Some(second), Some(first), None] {
+        it.ask(0, Operation::Write(ShareState { state_epoch: 2, skipped, ..ShareState::default() })).unwrap();
+    }
+    it.fail_over();
+    it.ask(0, Operation::Initialize { state_epoch: 3, start_offset: 9 }).unwrap();
+    it.idle();
+    it.fail_over();
+    assert_eq!(it.ask(0, Operation::Read(3)).unwrap().skipped, Some(second));
 }
 
 #[test]

@@ -104,7 +104,12 @@ impl Options {
     /// The state of a record that is not delivered again. With a dead-letter topic it first waits for its dead letter,
     /// the copy in that topic.
     fn failed(&self, cause: Cause) -> State {
-        if self.has_dead_letters { State::Archiving(cause) } else { State::Archived }
+        match cause {
+            _ if self.has_dead_letters => State::Archiving(cause),
+            // The member has decided to drop the record, so that is no loss to report.
+            Cause::Rejected => State::Archived,
+            Cause::DeliveryLimit => State::Skipped,
+        }
     }
 }
 
@@ -137,6 +142,17 @@ pub struct DeadLetter {
     pub delivery_count: i16,
     /// Why it is not delivered again.
     pub cause: Cause,
+}
+
+/// Records that have reached the delivery limit in a group without a dead-letter topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Skipped {
+    /// Their number.
+    pub count: i64,
+    /// The lowest of their offsets.
+    pub lowest: Offset,
+    /// The highest of their offsets.
+    pub highest: Offset,
 }
 
 /// All changes since the previous write.
@@ -318,6 +334,11 @@ impl SharePartition {
             });
         }
         skipped
+    }
+
+    /// The records that were skipped since the last call.
+    pub fn take_skipped(&mut self) -> Option<Skipped> {
+        self.ranges.skipped.take()
     }
 
     /// While dead letters cannot be written, the window of in-flight records (`share.partition.max.record.locks`) moves

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use types::Offset;
 
-use super::{Cause, Owner};
+use super::{Cause, Owner, Skipped};
 use crate::{DeliveryState, StateBatch};
 
 /// The capacity that an empty list may keep.
@@ -25,6 +25,8 @@ pub(super) enum State {
     /// The record waits for its copy to be written to the dead-letter topic.
     Archiving(Cause),
     Archived,
+    /// Archived at the delivery limit, without a dead letter.
+    Skipped,
 }
 
 impl State {
@@ -34,7 +36,7 @@ impl State {
             State::Acquired { .. } => DeliveryState::Acquired,
             State::Acknowledged => DeliveryState::Acknowledged,
             State::Archiving(_) => DeliveryState::Archiving,
-            State::Archived => DeliveryState::Archived,
+            State::Archived | State::Skipped => DeliveryState::Archived,
         }
     }
 
@@ -93,11 +95,13 @@ pub(super) struct Ranges {
     pub(super) begun: u64,
     /// Something has changed since then.
     pub(super) is_changed: bool,
+    /// The records that have become `Skipped` since the driver last took this.
+    pub(super) skipped: Option<Skipped>,
 }
 
 impl Ranges {
     pub(super) fn new(start: Offset) -> Ranges {
-        Ranges { list: Vec::new(), end: start, begun: 0, is_changed: false }
+        Ranges { list: Vec::new(), end: start, begun: 0, is_changed: false, skipped: None }
     }
 
     pub(super) fn start(&self) -> Offset {
@@ -158,6 +162,13 @@ impl Ranges {
         let indexes = self.split(first)..self.split(end);
         for range in &mut self.list[indexes] {
             let Some(state) = next(range) else { continue };
+            if state == State::Skipped {
+                let (lowest, highest) = (range.first, range.end - 1);
+                let all = self.skipped.get_or_insert(Skipped { count: 0, lowest, highest });
+                all.count += range.len();
+                all.lowest = all.lowest.min(lowest);
+                all.highest = all.highest.max(highest);
+            }
             match state.kind() {
                 // Only details in memory differ, such as a lock's deadline or a back-off.
                 kind if kind == range.state.kind() => {}

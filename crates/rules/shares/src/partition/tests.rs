@@ -53,6 +53,28 @@ fn failing_records_are_isolated_as_in_kafka() {
 }
 
 #[test]
+fn only_records_at_the_delivery_limit_without_a_dead_letter_count_as_skipped() {
+    for has_dead_letters in [false, true] {
+        let options = Options { delivery_limit: 2, has_dead_letters, ..Options::default() };
+        let mut partition = SharePartition::load(options, 0, &[]);
+        partition.fetch(0, request(1, 500), &log(1, 4));
+        partition.report(0, 1, 0, 0, Reject);
+        partition.report(0, 1, 1, 3, Release);
+        assert_eq!(partition.take_skipped(), None);
+
+        // The last attempts end with a release, with the session, and with the lock.
+        assert_eq!(partition.fetch(0, request(1, 500), &log(1, 4)), [(1, 1, 2)]);
+        partition.report(0, 1, 1, 1, Release);
+        assert_eq!(partition.fetch(0, request(1, 500), &log(1, 4)), [(2, 2, 2)]);
+        partition.release_all(Now::at_ms(0), 1);
+        assert_eq!(partition.fetch(0, request(1, 500), &log(1, 4)), [(3, 3, 2)]);
+        partition.expire(Now::at_ms(30_000));
+        let expected = (!has_dead_letters).then_some(Skipped { count: 3, lowest: 1, highest: 3 });
+        assert_eq!((partition.take_skipped(), partition.take_skipped()), (expected, None));
+    }
+}
+
+#[test]
 fn last_attempt_has_one_record_with_any_delivery_limit() {
     for delivery_limit in 2..=10 {
         let options = Options { delivery_limit, has_dead_letters: true, ..Options::default() };

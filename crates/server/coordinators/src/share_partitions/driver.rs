@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use config::OffsetReset;
 use shares::StateBatch;
-use shares::coordinator::{DeletedRecords, LogEpoch, ShareState, merge};
+use shares::coordinator::{DeletedRecords, LogEpoch, ShareState, SkippedRecords, merge};
 use shares::partition::{SharePartition, StateWrite};
 use types::{Backoff, ErrorCode, LeaderEpoch, NO_EPOCH, Offset};
 
@@ -68,10 +68,16 @@ fn end_of(start_offset: Offset, batches: &[StateBatch]) -> Offset {
     batches.last().map_or(start_offset, |batch| batch.last_offset.saturating_add(1).max(start_offset))
 }
 
+/// The records that the group has not processed. `None` in a write keeps the stored value.
+#[derive(Default)]
+struct Losses {
+    deleted: Option<DeletedRecords>,
+    skipped: Option<SkippedRecords>,
+}
+
 enum Job {
-    /// A write, with the count of records that were deleted before the group finished them, and the time at which the
-    /// write began.
-    Write(StateWrite, Option<DeletedRecords>, Duration),
+    /// A write, and the time at which it began.
+    Write(StateWrite, Losses, Duration),
     /// A read, with the value of `reads_requested` that it satisfies.
     Read(u64),
     Wait,
@@ -115,11 +121,11 @@ impl LedPartition {
 
         loop {
             match self.next_job(has_read) {
-                Job::Write(write, deleted, began) => {
+                Job::Write(write, losses, began) => {
                     start_offset = write.start_offset;
                     has_read = false;
                     end = end.max(end_of(start_offset, &write.batches));
-                    Box::pin(self.write(state_epoch, write, deleted, end)).await?;
+                    Box::pin(self.write(state_epoch, write, losses, end)).await?;
                     // A successful write proves that no other leader had fenced this one when it began. That renews the
                     // lease under which fetches get records. It also shows that the offset was not reset, and `checked`
                     // is the time of the last such proof.
@@ -162,7 +168,8 @@ impl LedPartition {
             return Job::Read(state.reads_requested);
         }
         if let Some(write) = machine.begin_write() {
-            return Job::Write(write, state.deleted, *state.write_began.insert(self.shares.parts.clock.monotonic()));
+            let losses = Losses { deleted: state.deleted, skipped: state.skipped };
+            return Job::Write(write, losses, *state.write_began.insert(self.shares.parts.clock.monotonic()));
         }
         if state.attachments > 0 || !machine.is_idle() {
             return Job::Wait;
@@ -237,8 +244,8 @@ impl LedPartition {
             let count: i64 = finished.map(|batch| batch.last_offset + 1 - batch.first_offset).sum();
             let complete_count = count.try_into().unwrap_or(i32::MAX);
             let batches = stored.batches.clone();
-            // `None` keeps the stored count of the records that were deleted before the group had finished them.
-            self.write(stored.state_epoch, StateWrite { start_offset, complete_count, batches }, None, end).await?;
+            let write = StateWrite { start_offset, complete_count, batches };
+            self.write(stored.state_epoch, write, Losses::default(), end).await?;
         }
 
         let mut state = self.state.lock();
@@ -246,6 +253,7 @@ impl LedPartition {
         state.machine = Some(SharePartition::load(state.config.options, stored.start_offset, &stored.batches));
         state.reads_done = reads_requested;
         state.deleted = stored.deleted;
+        state.skipped = stored.skipped;
         self.change_locked(&mut state, |machine, now| {
             // The time that released records have waited is not stored, so a new leader starts their back-offs again.
             // The same leader need not, because it unloads a share partition only after they have ended.
@@ -362,13 +370,22 @@ impl LedPartition {
         &self,
         state_epoch: i32,
         write: StateWrite,
-        deleted: Option<DeletedRecords>,
+        Losses { deleted, skipped }: Losses,
         end: Offset,
     ) -> Result<(), ErrorCode> {
         let StateWrite { start_offset, complete_count, batches } = write;
         let leader_epoch = self.leader_epoch;
         let log_epoch = truncation::epoch_before(&truncation::epochs_of(&self.partition)?, end);
-        let state = ShareState { state_epoch, leader_epoch, start_offset, complete_count, log_epoch, deleted, batches };
+        let state = ShareState {
+            state_epoch,
+            leader_epoch,
+            start_offset,
+            complete_count,
+            log_epoch,
+            deleted,
+            skipped,
+            batches,
+        };
         while let Err(code) = self.shares.parts.persister.write(&self.key, state.clone()).await {
             self.before_retry(code).await?;
         }

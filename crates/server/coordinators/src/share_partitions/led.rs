@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use replica_manager::partition::{Isolation, Partition, ReadData, Waiters};
-use shares::coordinator::{DeletedRecords, ShareKey};
+use shares::coordinator::{DeletedRecords, ShareKey, SkippedRecords};
 use shares::partition::{AcknowledgeError, Acknowledgements, Acquire, Acquired, Owner, SharePartition};
 use state_machine::{Now, Share};
 use tasks::Watched;
@@ -69,6 +69,8 @@ pub(super) struct State {
     /// The records that were deleted before the group had finished them. Each write includes this count, so it is
     /// stored together with the start offset that passes those records.
     pub(super) deleted: Option<DeletedRecords>,
+    /// The same for the records that were skipped at the delivery limit.
+    pub(super) skipped: Option<SkippedRecords>,
     /// The end of the full window, and since when the health checks have found it there.
     pub(super) blocked: Option<(Offset, Duration)>,
     /// The charge for the in-flight records.
@@ -134,6 +136,7 @@ impl LedPartition {
             is_lease_awaited: false,
             acquisitions: Acquisitions::default(),
             deleted: None,
+            skipped: None,
             blocked: None,
             memory: shares.record_bytes.share(0),
         };
@@ -203,6 +206,10 @@ impl LedPartition {
         let deleted = machine.follow_log_start(self.partition.log_start());
         if deleted > 0 {
             state.deleted = Some(self.add_deleted(state.deleted, deleted));
+        }
+        if let Some(skipped) = machine.take_skipped() {
+            let dismissed_ms = dismissed_ms(&self.shares.parts.cluster.image(), &self.key.group);
+            state.skipped = Some(SkippedRecords::add(state.skipped, skipped, now.wall_ms, dismissed_ms));
         }
         state.memory.set(machine.usage().bytes);
 

@@ -6,9 +6,10 @@ use std::time::Duration;
 use conditions::Condition;
 use conditions::table::nodes::LIMIT_REACHED;
 use conditions::table::queues::{
-    DEAD_LETTERS_DISABLED, SHARE_RECORDS_DELETED, SHARE_STATE_COMPACTED, SHARE_WINDOW_BLOCKED,
+    DEAD_LETTERS_DISABLED, SHARE_RECORDS_DELETED, SHARE_RECORDS_SKIPPED, SHARE_STATE_COMPACTED, SHARE_WINDOW_BLOCKED,
 };
 use metadata::ConfigResource;
+use shares::coordinator::SkippedRecords;
 use types::SHARE_GROUP_STATE;
 
 use super::group_config::{GroupConfig, dismissed_ms};
@@ -24,7 +25,7 @@ impl SharePartitions {
     /// remedy.
     pub(crate) fn conditions(&self) -> Vec<Condition> {
         let now = self.parts.clock.monotonic();
-        let mut found = self.deleted_records();
+        let mut found = self.lost_records();
         found.extend(self.compacted_state());
         let all: Vec<_> = self.led.lock().values().cloned().collect();
         found.extend(all.iter().flat_map(|led| [led.blocked_window(now), led.disabled_letters()]).flatten());
@@ -55,26 +56,40 @@ impl SharePartitions {
         Some(SHARE_STATE_COMPACTED.because(SHARE_STATE_COMPACTED.usual_cause).topic(SHARE_GROUP_STATE))
     }
 
-    /// Reports records that were deleted before their group had finished them, unless an operator has dismissed that.
-    /// The share coordinator raises these, because it has the state whether or not the group has workers.
-    fn deleted_records(&self) -> Vec<Condition> {
+    /// Reports records that were deleted or skipped before their group had processed them, unless an operator has
+    /// dismissed that. The share coordinator raises these, because it has the state whether or not the group has
+    /// workers.
+    fn lost_records(&self) -> Vec<Condition> {
         let image = self.parts.cluster.image();
         let mut found = Vec::new();
         self.parts.persister.coordinators.for_each_state(|key, state| {
-            let deleted = state.deleted.filter(|deleted| deleted.last_ms > dismissed_ms(&image, &key.group));
-            found.extend(
-                deleted.and_then(|deleted| Some((key.clone(), image.topic_by_id(key.topic_id)?.name.clone(), deleted))),
-            );
+            let deleted = state.deleted.map(|deleted| {
+                let cause = format!("retention or DeleteRecords has removed {} unfinished offsets", deleted.count);
+                (deleted, SHARE_RECORDS_DELETED.because(cause))
+            });
+            let skipped = state.skipped.map(|SkippedRecords { tally, lowest, highest }| {
+                let records = match tally.count {
+                    1 => format!("the record at offset {lowest} has"),
+                    count => format!("{count} records from offset {lowest} to {highest} have"),
+                };
+                let cause = format!("{records} reached share.delivery.count.limit without a dead letter topic");
+                (tally, SHARE_RECORDS_SKIPPED.because(cause))
+            });
+            for (tally, condition) in deleted.into_iter().chain(skipped) {
+                if tally.last_ms > dismissed_ms(&image, &key.group)
+                    && let Some(topic) = image.topic_by_id(key.topic_id)
+                {
+                    found.push((key.clone(), tally, condition.group(&key.group).partition(&topic.name, key.partition)));
+                }
+            }
         });
-        // One command dismisses all of a group's deletions that this broker knows, so each remedy has the latest time.
+        // One command dismisses all of a group's losses that this broker knows, so each remedy has the latest time.
         found.sort_by(|one, other| one.0.cmp(&other.0));
         let mut conditions = Vec::new();
         for of_group in found.chunk_by(|one, next| one.0.group == next.0.group) {
-            let last_ms = of_group.iter().map(|(.., deleted)| deleted.last_ms).max().unwrap_or_default();
-            conditions.extend(of_group.iter().map(|(key, topic, deleted)| {
-                let cause = format!("retention or DeleteRecords has removed {} unfinished offsets", deleted.count);
-                let condition = SHARE_RECORDS_DELETED.because(cause).group(&key.group).partition(topic, key.partition);
-                condition.with("records", deleted.count).with("time", last_ms).since(deleted.first_ms)
+            let last_ms = of_group.iter().map(|(_, tally, _)| tally.last_ms).max().unwrap_or_default();
+            conditions.extend(of_group.iter().map(|(_, tally, condition)| {
+                condition.clone().with("records", tally.count).with("time", last_ms).since(tally.first_ms)
             }));
         }
         conditions

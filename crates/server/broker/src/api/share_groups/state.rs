@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use request_path::request::Context;
-use shares::coordinator::{DeletedRecords, LogEpoch, Operation, OrderId, ShareKey, ShareState};
+use shares::coordinator::{DeletedRecords, LogEpoch, Operation, OrderId, ShareKey, ShareState, SkippedRecords};
 use shares::{decode_batches, encode_batches};
 use types::{ErrorCode, Str, Uuid};
 use wire::{
@@ -75,9 +75,10 @@ fn read_result(state: &ShareState) -> was_read::Partition {
         ..Default::default()
     };
     // Vltava's tagged fields: the leader epoch of the log that the offsets refer to, which detects a truncation, and
-    // the records that were deleted before they were finished.
+    // the records that were deleted or skipped.
     result.set_share_log_epoch(state.log_epoch.map(LogEpoch::to_field));
     result.set_share_deleted_records(state.deleted.map(DeletedRecords::to_field));
+    result.set_share_skipped_records(state.skipped.map(SkippedRecords::to_field));
     result
 }
 
@@ -90,6 +91,7 @@ handler! {
         complete_count: asked.delivery_complete_count,
         log_epoch: asked.share_log_epoch().and_then(LogEpoch::from_field),
         deleted: asked.share_deleted_records().map(DeletedRecords::from_field),
+        skipped: asked.share_skipped_records().map(SkippedRecords::from_field),
         batches,
     })),
     order: None,

@@ -1,7 +1,7 @@
 //! Sends one operation to a share coordinator on another broker, with APIs 83 to 87.
 
 use replica_manager::peers::BrokerClient;
-use shares::coordinator::{DeletedRecords, LogEpoch, Operation, OrderId, ShareKey, ShareState};
+use shares::coordinator::{DeletedRecords, LogEpoch, Operation, OrderId, ShareKey, ShareState, SkippedRecords};
 use shares::{decode_batches, encode_batches};
 use types::{ErrorCode, NodeId};
 use wire::{
@@ -53,9 +53,10 @@ pub(super) async fn ask(
             state.leader_epoch = *leader_epoch;
             state.start_offset = stored.start_offset;
             // Vltava's tagged fields add the leader epoch in the partition's log to which the state refers, which
-            // reveals a truncation, and the count of records that were deleted before the group finished them.
+            // reveals a truncation, and the counts of deleted and skipped records.
             state.log_epoch = stored.share_log_epoch().and_then(LogEpoch::from_field);
             state.deleted = stored.share_deleted_records().map(DeletedRecords::from_field);
+            state.skipped = stored.share_skipped_records().map(SkippedRecords::from_field);
             // The decoding fails if a batch has an unknown delivery state.
             state.batches = decode_batches!(stored.state_batches).ok_or(ErrorCode::UnknownServerError)?;
         }
@@ -70,6 +71,7 @@ pub(super) async fn ask(
             };
             partition.set_share_log_epoch(change.log_epoch.map(LogEpoch::to_field));
             partition.set_share_deleted_records(change.deleted.map(DeletedRecords::to_field));
+            partition.set_share_skipped_records(change.skipped.map(SkippedRecords::to_field));
             send!(write::WriteShareGroupStateRequest, partition);
         }
         Operation::Delete => {
