@@ -2,12 +2,16 @@
 
 import json
 import random
+import subprocess
 import time
 from collections.abc import Callable
 from contextlib import closing
 from typing import Any
 
+import confluent_kafka
+
 from harness.cluster import Cluster
+from harness.environment import VLTAVA
 from harness.expectations import expect
 from harness.pages import Shell
 from harness.waiting import TIMEOUT_SECONDS, wait_for
@@ -58,11 +62,48 @@ def check_redrive(nodes: Cluster, report: Callable[[str], None]) -> None:
         queue.run(f"produce dlq.{queue.name}", text="not a dead letter\n")
         for flags, expected in [("", count), ("--execute -n 7", 7), ("--execute", count - 7), ("--execute", 0)]:
             redrive(queue, flags, expected)
-        expect(contents(queue.records()) == contents(originals * 2), "redrive has changed or lost records")
+        marked = [it | {"headers": [*it["headers"], {"key": "vltava.redrive", "value": f"{queue.name}:{it['offset']}"}]}
+                  for it in originals]
+        expect(contents(queue.records()) == contents(originals + marked), "redrive has changed or lost records")
         check_failed_redrive(Queue(nodes, f"missing-{copies}", 1, copies), copies)
     if not IS_APACHE:
         check_unverified_redrive(Queue(nodes, "unverified", 1, False))
     report("redrive restores generated records once, and stops at those that it cannot restore")
+
+
+def check_killed_redrive(nodes: Cluster, report: Callable[[str], None]) -> None:
+    queue, count = Queue(nodes, "killed", 1, False), 1500
+    queue.run("configs alter --group vltava-redrive.killed --set consumer.session.timeout.ms=2000")
+    queue.run("produce killed", text="".join(f"{number}\n" for number in range(count)))
+    reject(queue, count)
+    command = [VLTAVA, "groups", "redrive", "killed", "--execute", "--allow-unverified", "-b", nodes.bootstrap]
+    with closing(confluent_kafka.Consumer(nodes.client_settings | {"group.id": "unused"})) as watcher:
+        def end() -> int:
+            return watcher.get_watermark_offsets(confluent_kafka.TopicPartition("killed", 0), TIMEOUT_SECONDS)[1]
+
+        def kill_two_runs() -> bool:
+            """Starts two runs at once, and kills them as soon as one has stored a record."""
+            before, runs = end(), [subprocess.Popen(command, stderr=subprocess.DEVNULL) for _ in range(2)]
+            while end() == before and any(run.poll() is None for run in runs):
+                time.sleep(0.001)
+            for run in runs:
+                run.kill()
+                run.wait()
+            return end() > before
+
+        wait_for("a run that sends a record", kill_two_runs)
+    wait_for("a whole run", lambda: subprocess.run(command, capture_output=True, check=False).returncode == 0)
+    values = sorted(int(it["value"]) for it in queue.records())
+    expect(values == sorted([*range(count)] * 2), f"{count} jobs were redriven as {len(values) - count} records")
+
+    # A new leader can write a dead letter again.
+    source = {"topic": "killed", "partition": "0", "offset": str(count - 1), "group": "killed"}
+    producer = queue.producer()
+    producer.produce("dlq.killed", headers={f"__dlq.errors.{key}": it for key, it in source.items()})
+    producer.flush(TIMEOUT_SECONDS)
+    redrive(queue, "--execute" if IS_APACHE else "--execute --allow-unverified", 0)
+    queue.run("groups delete vltava-redrive.killed")
+    report("redrives that overlap or are killed send each record once")
 
 
 def check_unverified_redrive(queue: Queue) -> None:

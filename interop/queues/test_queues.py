@@ -36,6 +36,7 @@ SCENARIOS = {
     **({"page": on_one_node(command_line.check_page)} if AGAINST is Kind.VLTAVA else {}),
     "groups": on_one_node(command_line.check_groups),
     "redrive": on_one_node(command_line.check_redrive),
+    "killed-redrive": on_one_node(command_line.check_killed_redrive),
     "tools": compare_tools,
     "verifiable": on_one_node(command_line.check_verifiable),
     "clients": on_one_node(deliveries.check_clients),

@@ -40,6 +40,10 @@ def settings(nodes: int) -> dict[str, object]:
         "group.share.min.heartbeat.interval.ms": 300,
         "group.share.heartbeat.interval.ms": 300,
         "group.share.assignment.interval.ms": 0,
+        # The next redrive waits for the session of a killed one.
+        "group.consumer.min.heartbeat.interval.ms": 200,
+        "group.consumer.heartbeat.interval.ms": 200,
+        "group.consumer.min.session.timeout.ms": 2000,
     }
 
 

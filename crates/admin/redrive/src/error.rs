@@ -15,6 +15,13 @@ pub enum Error {
     Admin { action: String, error: AdminError },
     #[error("{action}: the principal needs {operation:?} on the {} {name} ({code})", kind.name().to_lowercase())]
     Denied { action: String, code: ErrorCode, operation: AclOperation, kind: AclResourceType, name: String },
+    #[error(
+        "another redrive of this group is running; if it was killed, try again when its session has timed out, by \
+         default after 45 seconds"
+    )]
+    Running,
+    #[error("{text}")]
+    Progress { text: String, code: Option<ErrorCode> },
     #[error(transparent)]
     Config(#[from] ConfigError),
     #[error(transparent)]

@@ -31,6 +31,11 @@ impl<'r> Letter<'r> {
         Some((TopicPartition::new(self.header("__dlq.errors.topic")?, partition), offset))
     }
 
+    /// Whether it lacks the topic id that Vltava's brokers add.
+    pub(crate) fn is_from_apache_kafka(self) -> bool {
+        self.header("vltava.dlq.topic.id").is_none()
+    }
+
     /// How often the record was delivered.
     pub fn delivery_count(self) -> Option<i16> {
         self.header("__dlq.errors.delivery.count")?.parse().ok()

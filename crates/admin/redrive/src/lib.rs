@@ -2,9 +2,12 @@
 //!
 //! A dead letter lacks the application's headers, and often no key or value, so the original record is read again.
 //! Progress is the committed offset of a consumer group. It moves past a dead letter only after the record is stored.
+//! No record is sent twice: one run works at a time (`lock.rs`), and looks for what a killed one has sent (`marks.rs`).
 
 mod error;
 mod letter;
+mod lock;
+mod marks;
 mod progress;
 mod reader;
 mod run;

@@ -17,14 +17,15 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 pub(crate) struct Reader {
     admin: Admin,
+    isolation: IsolationLevel,
     fetched: BTreeMap<TopicPartition, FetchedRecords>,
     /// The topic ids that were looked up since the last fetch.
     topic_ids: BTreeMap<String, Uuid>,
 }
 
 impl Reader {
-    pub(crate) fn new(admin: &Admin) -> Reader {
-        Reader { admin: admin.clone(), fetched: BTreeMap::new(), topic_ids: BTreeMap::new() }
+    pub(crate) fn new(admin: &Admin, isolation: IsolationLevel) -> Reader {
+        Reader { admin: admin.clone(), isolation, fetched: BTreeMap::new(), topic_ids: BTreeMap::new() }
     }
 
     /// The id of a topic, looked up after the last fetch, so that a topic that is recreated during a run is noticed.
@@ -43,6 +44,13 @@ impl Reader {
         Ok(self.list(partition, OffsetSpec::Earliest).await?..self.list(partition, OffsetSpec::Latest).await?)
     }
 
+    /// The first offset with this timestamp or a later one. `i64::MAX` if there is none.
+    pub(crate) async fn offset_at(&self, partition: &TopicPartition, time_ms: i64) -> Result<i64, AdminError> {
+        let wanted = [(partition.clone(), OffsetSpec::Timestamp(time_ms))];
+        let listed = self.admin.list_offsets(wanted, IsolationLevel::ReadUncommitted).await.remove(partition);
+        Ok(listed.ok_or(AdminError::Unanswered("list_offsets"))??.offset.unwrap_or(i64::MAX))
+    }
+
     async fn list(&self, partition: &TopicPartition, spec: OffsetSpec) -> Result<i64, AdminError> {
         let mut listed = self.admin.list_offsets([(partition.clone(), spec)], IsolationLevel::ReadUncommitted).await;
         listed
@@ -52,7 +60,7 @@ impl Reader {
             .ok_or(AdminError::Unanswered("list_offsets"))
     }
 
-    /// The first record in the range that a `read_committed` consumer sees. `None` only if the log shows that there is
+    /// The first record in the range that its isolation level shows. `None` only if the log shows that there is
     /// none. If fetches return nothing within the admin client's timeout, it fails with `Unreadable`.
     pub(crate) async fn first(
         &mut self,
@@ -95,7 +103,7 @@ impl Reader {
         // The topic may have been created again, so its id must be looked up after this fetch.
         self.topic_ids.clear();
         let wanted = [(partition.clone(), range.start)];
-        match self.admin.fetch_records(&wanted, FETCH_BYTES, IsolationLevel::ReadCommitted).await.remove(partition) {
+        match self.admin.fetch_records(&wanted, FETCH_BYTES, self.isolation).await.remove(partition) {
             Some(Ok(records)) if records.size() > 0 => {
                 if self.fetched.len() >= MAX_CACHED_PARTITIONS {
                     self.fetched.clear();

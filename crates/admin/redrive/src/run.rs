@@ -5,11 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::{ErrorCode, Offset, TopicPartition};
+use types::{ErrorCode, Offset, TimestampMs, TopicPartition};
 use vltava_client::AclOperation::{Describe, DescribeConfigs as ReadConfigs, Read};
 use vltava_client::AclResourceType::{self, Group, Topic};
+use vltava_client::IsolationLevel::ReadCommitted;
 use vltava_client::{Admin, ConfigResource, ConsumerRecord, Delivery, DescribeConfigs, ProducerConfig, SendError};
 
+use crate::lock::Lock;
+use crate::marks::{self, Marks};
 use crate::progress::MAX_SPAN;
 use crate::reader::Reader;
 use crate::sender::{self, Sender};
@@ -18,11 +21,14 @@ use crate::{Error, Letter, Mismatch, Pending, pending, progress_group};
 /// The only headers of a record that its copy in a letter has. They name the schemas of its key and its value.
 const SCHEMA_HEADERS: [&str; 2] = ["__key_schema_id", "__value_schema_id"];
 
-/// The limits of a round. An interrupted run repeats at most one round.
+/// The limits of a round.
 const MAX_ROUND_RECORDS: usize = 500;
 const MAX_ROUND_BYTES: usize = 1 << 20;
 /// A leader change can write a dead letter twice. This many records are remembered to send each once.
 const MAX_REMEMBERED: usize = 100_000;
+/// An earlier run may have handled the first of the two, so a run also reads this many letters before its start. A
+/// broker repeats at most a batch of 1,000.
+const LOOK_BACK: Offset = 2_000;
 
 /// What to send. The default only counts.
 #[derive(Clone, Debug, Default)]
@@ -87,10 +93,15 @@ struct Run<'a> {
     admin: &'a Admin,
     on_skip: &'a mut (dyn FnMut(&Error) + Send),
     sender: Sender,
+    /// `None` in a dry run.
+    lock: Option<Lock>,
+    marks: Marks,
     letters: Reader,
     originals: Reader,
     /// The originals that this run has sent, by partition and offset.
     seen: BTreeSet<(TopicPartition, Offset)>,
+    /// The originals that earlier runs have met among the last letters of the present partition.
+    met: BTreeSet<(TopicPartition, Offset)>,
     /// The topics that have passed `check_target`.
     checked: BTreeSet<String>,
     /// The ids that mirrored topics had in earlier clusters, separated by commas.
@@ -120,38 +131,63 @@ pub async fn run(
         Some(topic) => topic.clone(),
         None => dead_letter_topic(admin, &options.group).await?.ok_or(Error::NoTopic)?,
     };
+    let sender = Sender::new(producer.clone())?;
+    // A missing topic or permission has a clearer error here than in the group's protocol.
+    let partitions = pending(admin, &options.group, &topic).await?;
+    let lock = match options.execute {
+        true => Some(Lock::take(producer.client, progress_group(&options.group), &topic, admin.timeout()).await?),
+        false => None,
+    };
     let mut run = Run {
         options,
         admin,
         on_skip,
-        sender: Sender::new(producer)?,
-        letters: Reader::new(admin),
-        originals: Reader::new(admin),
+        sender,
+        lock,
+        marks: Marks::new(admin),
+        letters: Reader::new(admin, ReadCommitted),
+        originals: Reader::new(admin, ReadCommitted),
         seen: BTreeSet::new(),
+        met: BTreeSet::new(),
         checked: BTreeSet::new(),
         former_ids: BTreeMap::new(),
         in_flight: Vec::new(),
         left: options.count.unwrap_or(u64::MAX),
         outcome: Outcome::default(),
     };
-    // `pending` returns, for each partition, the range of offsets that is left to read, and the letters in that range
-    // that an earlier run has handled. The ends are fixed first, so that a record that fails again waits for the next
-    // run.
-    for mut pending in pending(admin, &options.group, &topic).await? {
-        if let Err((offset, error)) = run.partition(&mut pending).await {
-            run.outcome.stops.push(Stop { partition: pending.partition, offset, error });
-        }
+    // Another run may have ended before this one got the lock.
+    let partitions = if options.execute { pending(admin, &options.group, &topic).await } else { Ok(partitions) };
+    let outcome = run.partitions(partitions).await;
+    if let Some(lock) = run.lock {
+        lock.release().await;
     }
-    Ok(run.outcome)
+    outcome
 }
 
 impl Run<'_> {
+    /// The ends of the partitions are fixed already, so a record that fails again waits for the next run.
+    async fn partitions(&mut self, partitions: Result<Vec<Pending>, Error>) -> Result<Outcome, Error> {
+        for mut pending in partitions? {
+            if let Err((offset, error)) = self.partition(&mut pending).await {
+                self.outcome.stops.push(Stop { partition: pending.partition, offset, error });
+            }
+        }
+        Ok(std::mem::take(&mut self.outcome))
+    }
+
     /// Redrives one partition of the dead letter topic. An error has the offset of the letter at which it has stopped,
     /// or `None` if the progress could not be stored.
     async fn partition(&mut self, pending: &mut Pending) -> Result<(), (Option<Offset>, Error)> {
-        // This finds a missing permission before a record is sent, and renews the offset's retention.
-        self.commit(pending).await.map_err(|error| (None, error))?;
+        if pending.offsets.is_empty() || self.left == 0 {
+            // This renews the offset's retention in Apache Kafka.
+            return if pending.is_new { Ok(()) } else { self.commit(pending).await.map_err(|error| (None, error)) };
+        }
+        self.look_back(pending).await.map_err(|error| (None, error))?;
         while !pending.offsets.is_empty() && self.left > 0 {
+            // This commit also finds a missing permission or a lost lock before a record is sent.
+            let now_ms = vltava_client::environment::clock().now_ms();
+            let unsure_since_ms = pending.unsure_since_ms.or(Some(now_ms));
+            self.commit(&Pending { unsure_since_ms, ..pending.clone() }).await.map_err(|error| (None, error))?;
             // The records in flight are awaited and the progress is stored even if the round has failed.
             let mut result = self.send_round(pending).await;
             for InFlight { position, target, record, begun } in std::mem::take(&mut self.in_flight) {
@@ -162,6 +198,10 @@ impl Run<'_> {
                 match stored {
                     Ok(()) => *self.outcome.sent.entry(target).or_default() += 1,
                     Err(error) => {
+                        // After a timeout, for example, the record may be stored all the same.
+                        if !error.is_missing() {
+                            pending.unsure_since_ms.get_or_insert(now_ms);
+                        }
                         // The round has counted the record as sent, so that is undone.
                         self.left += 1;
                         self.seen.remove(&(target, record.offset));
@@ -177,8 +217,23 @@ impl Run<'_> {
             }
             // The committed offset covers the letters before the start, so only the later ones stay listed.
             pending.handled = pending.handled.split_off(&pending.offsets.start);
+            pending.unsure_since_ms.take_if(|_| pending.offsets.is_empty());
             self.commit(pending).await.map_err(|error| (None, error))?;
             result.map_err(|error| (Some(pending.offsets.start), error))?;
+        }
+        Ok(())
+    }
+
+    /// Notes the originals of the last letters that earlier runs have handled.
+    async fn look_back(&mut self, pending: &Pending) -> Result<(), Error> {
+        self.met.clear();
+        let end = pending.handled.last().map_or(pending.offsets.start, |last| last + 1);
+        let mut next = (pending.offsets.start - LOOK_BACK).max(0);
+        while let Some(letter) = self.letters.first(&pending.partition, next..end).await? {
+            next = letter.offset + 1;
+            if letter.offset < pending.offsets.start || pending.handled.contains(&letter.offset) {
+                self.met.extend(Letter(&letter).source());
+            }
         }
         Ok(())
     }
@@ -202,7 +257,11 @@ impl Run<'_> {
                 if self.options.skip.contains(&(pending.partition.partition, position)) {
                     self.outcome.skipped += 1;
                 } else {
-                    match self.send(letter).await {
+                    // Apache Kafka lets the progress expire, so there a missing one does not prove a first run.
+                    if pending.is_new && Letter(&letter).is_from_apache_kafka() {
+                        pending.unsure_since_ms = Some(0);
+                    }
+                    match self.send(letter, pending.unsure_since_ms).await {
                         Ok(size) => bytes += size,
                         Err(error) => self.skip(error)?,
                     }
@@ -215,11 +274,11 @@ impl Run<'_> {
     }
 
     /// Queues a letter's original, or its copy if the options allow that, for the partition that the original was in.
-    /// Returns the size of the record, or 0 if the run has sent the original already.
-    async fn send(&mut self, letter: ConsumerRecord) -> Result<usize, Error> {
+    /// Returns the size of the record, or 0 if this run or an earlier one has sent it already.
+    async fn send(&mut self, letter: ConsumerRecord, unsure_since_ms: Option<TimestampMs>) -> Result<usize, Error> {
         let (target, offset) = Letter(&letter).source().ok_or(Error::NoSource)?;
         let position = letter.offset;
-        let (record, is_original) =
+        let (mut record, is_original) =
             match (self.original(Letter(&letter), &target, offset).await?, Letter(&letter).copy()) {
                 (Ok(original), _) => (original, true),
                 (Err(_), Some((key, value))) if self.options.use_copies => {
@@ -234,6 +293,16 @@ impl Run<'_> {
             };
 
         self.check_target(&target.topic).await?;
+        marks::mark(&mut record, &self.options.group);
+        let since_ms = if self.met.contains(&(target.clone(), offset)) { Some(0) } else { unsure_since_ms };
+        // A copy may have gone to a recreated topic, in which the original's offset means nothing.
+        let first = if is_original { offset + 1 } else { 0 };
+        if let Some(since_ms) = since_ms
+            && self.marks.contain(&target, &record, first, since_ms).await?
+        {
+            return Ok(0);
+        }
+
         // Forgetting the originals bounds the memory. At worst, a letter that was written twice is sent twice.
         if self.seen.len() >= MAX_REMEMBERED {
             self.seen.clear();
@@ -344,32 +413,13 @@ impl Run<'_> {
     /// Stores a partition's progress as a committed offset of the progress group, which is a consumer group named
     /// after the share group. The offset's metadata lists the handled letters after it. A dry run stores nothing.
     async fn commit(&mut self, pending: &Pending) -> Result<(), Error> {
-        if !self.options.execute {
-            return Ok(());
-        }
-        let group = progress_group(&self.options.group);
-        let mut committed = pending.to_committed();
-        loop {
-            let result = self.admin.alter_group_offsets(&group, [(pending.partition.clone(), committed.clone())]).await;
-            match result.and_then(|result| result.into_values().collect()) {
-                Ok(()) => return Ok(()),
-                // With a small `offset.metadata.max.bytes`, the offset alone is still progress.
-                Err(error)
-                    if error.code() == Some(ErrorCode::OffsetMetadataTooLarge) && !committed.metadata.is_empty() =>
-                {
-                    committed.metadata.clear();
-                }
-                Err(error) => {
-                    let action = format!("cannot store the progress in the group {group}");
-                    // OffsetCommit needs Read on both the group and the topic.
-                    return Err(Error::of_call(
-                        action,
-                        error,
-                        Read,
-                        &[(Group, &group), (Topic, &pending.partition.topic)],
-                    ));
-                }
+        let Some(lock) = &mut self.lock else { return Ok(()) };
+        match lock.commit(&pending.partition, pending.to_committed(true)).await {
+            // `offset.metadata.max.bytes` is too small for the list.
+            Err(Error::Progress { code: Some(ErrorCode::OffsetMetadataTooLarge), .. }) => {
+                lock.commit(&pending.partition, pending.to_committed(false)).await
             }
+            result => result,
         }
     }
 }

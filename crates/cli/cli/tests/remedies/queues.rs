@@ -151,6 +151,19 @@ async fn deleted_jobs_are_no_lag_and_are_reported_until_they_are_dismissed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn job_that_is_skipped_without_a_dead_letter_is_reported_until_it_is_dismissed() {
+    const NAME: &str = "share-records-skipped";
+    let (_node, operator) = queue().await;
+    operator.configure("share.delivery.count.limit=2 --delete errors.deadletterqueue.topic.name");
+    operator.reject_a_job();
+    operator.run(&format!("echo job | vltava produce jobs && {WORK} --count 2 --ack release"));
+    let condition = operator.wait_for(NAME).await;
+    assert!(condition["cause"].as_str().unwrap().starts_with("the record at offset 1 has"), "{condition}");
+    operator.run_command(&condition);
+    operator.wait_until_cleared(NAME).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn colliding_topic_is_replaced_and_a_job_deleted_before_its_copy_is_reported() {
     let (_node, operator) = queue().await;
     operator.run("vltava topics create dlq_jobs");
@@ -248,7 +261,10 @@ async fn copy_in_a_letter_keeps_the_headers_that_name_its_schemas() {
     operator.wait_for_records("dlq.jobs", 1).await;
 
     operator.run("vltava topics delete-records jobs:0=1 && vltava groups redrive workers --execute --use-copies");
-    assert_eq!(operator.run("vltava consume jobs --format '%h'"), "__key_schema_id=k,__value_schema_id=v");
+    assert_eq!(
+        operator.run("vltava consume jobs --format '%h'"),
+        "__key_schema_id=k,__value_schema_id=v,vltava.redrive=workers:0"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,6 +2,7 @@
 //!
 //! | group | an offset expires the retention after |
 //! |---|---|
+//! | a redrive's progress | never, because the next redrive would send finished jobs again |
 //! | only commits, never had members | it was committed |
 //! | empty, of any protocol | the group became empty, or it was committed, whichever came later (an administrator may have set it) |
 //! | stable classic group of consumers | it was committed, if no member reads its topic now |
@@ -17,7 +18,7 @@
 
 use std::collections::BTreeMap;
 
-use types::{Str, TimestampMs};
+use types::{REDRIVE_GROUP_PREFIX, Str, TimestampMs};
 
 use super::OffsetAndMetadata;
 use crate::budget::WriteBudget;
@@ -191,6 +192,7 @@ impl DecisionContext<'_> {
         since: Since,
         is_read: impl Fn(&str) -> bool,
     ) -> (Vec<GroupRecord>, bool) {
+        let since = if group_id.starts_with(REDRIVE_GROUP_PREFIX) { Since::Never } else { since };
         let mut records = Vec::new();
         let mut all_expired = true;
         for (topic, partitions) in self.durable.offsets.group(group_id).into_iter().flatten() {

@@ -200,6 +200,15 @@ fn unrenewed_offsets_expire_with_their_group() {
 }
 
 #[test]
+fn progress_of_a_redrive_never_expires() {
+    let mut play = Play::new(retention(100_000));
+    play.ask("commits", commits(CommitOffsets { group_id: "vltava-redrive.g".into(), ..commit("t", 5) }));
+    play.said();
+    play.until(1_000_000);
+    expect(&mut play, &[]);
+}
+
+#[test]
 fn commit_may_set_its_own_retention() {
     let mut play = Play::new(retention(100_000));
     play.ask("commits", commits(CommitOffsets { retention_ms: Some(30_000), ..commit("t", 5) }));
