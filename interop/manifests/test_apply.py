@@ -178,6 +178,27 @@ def test_owners_are_kept_apart(site):
     assert site.state().having("shared") == expected
 
 
+def test_retention_that_was_raised_by_hand_stays(site):
+    def apply(retention, code=0):
+        return site.apply(as_stream([topic("incident", config={"retention.ms": retention})]), "--owner", "duty", code=code)
+
+    def set_by_hand(retention):
+        site.run("configs", "alter", "--topic", "incident", "--set", f"retention.ms={retention}")
+        await_metadata(site.nodes)
+
+    apply(7200000)
+    apply(3600000)
+    # The owner has had this value before, but not last.
+    set_by_hand(7200000)
+    assert "configs alter --topic incident --set retention.ms=3600000" in apply(3600000, code=1)
+    assert site.topics()["incident"].config == {"retention.ms": "7200000"}
+    apply(7200000)
+    apply(3600000)
+    set_by_hand(60000)
+    apply(3600000)
+    assert site.topics()["incident"].config == {"retention.ms": "3600000"}
+
+
 def test_owners_are_shown_and_transferred(site):
     documents = [topic("moved"), topic("moved-orphan"), *users(moved=User(True, reads("moved"), password="secret"))]
     site.apply(as_stream(documents), "--owner", "leaving")

@@ -56,6 +56,8 @@ pub struct Claim {
     pub resource: Option<String>,
     /// What the owner has given to a user.
     pub credential: Option<Credential>,
+    /// The overrides that the owner has last given to a topic, among those that decide how long records are kept.
+    pub applied: BTreeMap<String, String>,
     /// Set from a transfer, or the return of an orphaned topic's document, until the owner has applied a document.
     pub transfer: Option<Transfer>,
     /// Whether the owner still has a document for it.
@@ -125,6 +127,7 @@ impl Claim {
             resource: text("resource"),
             // In such an old claim on a user, the hash shows that the owner has given a password.
             credential: credential.or((has_fingerprint && kind == USER).then_some(Credential::Password)),
+            applied: serde_json::from_value(value["applied"].clone()).unwrap_or_default(),
             transfer: TRANSFERS.into_iter().find(|(_, name)| value["transfer"] == *name).map(|(transfer, _)| transfer),
             presence,
             has_fingerprint,
@@ -141,6 +144,9 @@ impl Claim {
             if let Some(text) = text {
                 value[field] = text.into();
             }
+        }
+        if !self.applied.is_empty() {
+            value["applied"] = json!(self.applied);
         }
         match &self.presence {
             Presence::Declared => {}

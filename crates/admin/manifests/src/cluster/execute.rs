@@ -37,6 +37,7 @@ enum Phase {
     Record(Credential),
     AddReplicas,
     Configs,
+    RecordConfigs,
     RemoveReplicas,
     Partitions,
     PutConnectors,
@@ -47,7 +48,7 @@ enum Phase {
 
 /// The first phases, after which the objects belong to the owner.
 const CLAIMING_PHASES: usize = 3;
-const PHASES: [Phase; 25] = [
+const PHASES: [Phase; 26] = [
     Phase::CheckPermission,
     Phase::CheckOwners,
     // An object has its owner's record for as long as it may exist.
@@ -72,6 +73,7 @@ const PHASES: [Phase; 25] = [
     // `min.insync.replicas` never exceeds the replication factor in between.
     Phase::AddReplicas,
     Phase::Configs,
+    Phase::RecordConfigs,
     Phase::RemoveReplicas,
     Phase::Partitions,
     Phase::PutConnectors,
@@ -165,6 +167,7 @@ impl Cluster {
             // shrink.
             Phase::AddReplicas => Box::pin(self.change_replicas(plan, false, observer)),
             Phase::Configs => Box::pin(self.alter_configs(plan, Execution::Apply)),
+            Phase::RecordConfigs => Box::pin(self.record_configs(plan)),
             Phase::RemoveReplicas => Box::pin(self.change_replicas(plan, true, observer)),
             Phase::Partitions => Box::pin(self.add_partitions(plan, Execution::Apply)),
             Phase::DeleteTopics => Box::pin(self.delete_topics(plan, observer)),

@@ -280,6 +280,16 @@ impl Cluster {
         self.claim(plan).await;
     }
 
+    /// Records in the claims which values the topics have just got.
+    pub(super) async fn record_configs(&mut self, plan: &mut Plan) {
+        for step in plan.steps.values_mut().filter(|step| !step.change.topic.config.is_empty()) {
+            if let (Ownership::Claim(claim), None) = (&mut step.ownership, &step.problem) {
+                claim.applied = step.change.topic.applied.clone();
+            }
+        }
+        self.claim(plan).await;
+    }
+
     /// Deletes all claims on the released objects, so that none passes to an owner that has lost a race for it.
     pub(super) async fn release(&mut self, plan: &mut Plan) {
         let mut records = Vec::new();

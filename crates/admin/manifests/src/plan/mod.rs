@@ -438,6 +438,12 @@ fn take_ownership(
 
     // `user_name` strips `User:` from a principal. The claim stores the resource's name only if it is another one.
     let object = document.id.user_name().unwrap_or(&document.id.name);
+    // A topic's new values are recorded only after the run has set them. Otherwise the run after a killed one would
+    // take the old values for a change by hand.
+    let topic = &step.change.topic;
+    let former = own_claim.map(|claim| claim.applied.clone()).unwrap_or_default();
+    let applied = if topic.config.is_empty() { topic.applied.clone() } else { former };
+    let records_later = applied != topic.applied || step.change.user.credential.is_some();
     // `since` is the offset of the owner's first record. A first claim gets it only when it is written.
     let claim = Claim {
         owner: owner.clone(),
@@ -445,11 +451,12 @@ fn take_ownership(
         since: own_claim.map_or(0, |claim| claim.since),
         resource: Some(document.name.clone()).filter(|name| name != object),
         credential: step.change.user.initial_credential,
+        applied,
         ..Claim::default()
     };
     // A password is recorded only after the run has set it, so `initial_credential` lacks a first password. The step
     // then needs the claim even if it is unchanged, to add that credential later.
-    if own_claim != Some(&claim) || step.change.user.credential.is_some() {
+    if own_claim != Some(&claim) || records_later {
         step.former_claim = own_claim.cloned();
         step.ownership = Ownership::Claim(claim);
     }

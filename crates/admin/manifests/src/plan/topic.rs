@@ -23,6 +23,16 @@ const DIRECT: &str = "vltava.diskless.direct";
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 const REMOTE: &str = "remote.storage.enable";
 const DEFAULT_STRATEGY: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
+/// The keys whose change can delete records. A claim has the values that its owner has last applied.
+const KEEPING_KEYS: [&str; 7] = [
+    RETENTION_MS,
+    RETENTION_BYTES,
+    TABLE_RETENTION_MS,
+    TOMBSTONE_RETENTION_MS,
+    COMPACTION_LAG_MS,
+    CLEANUP_POLICY,
+    TIMESTAMP_TYPE,
+];
 /// The starts of the keys that only tune how records are stored. An adoption may remove them.
 const TUNING: [&str; 8] = [
     "compression.",
@@ -43,6 +53,8 @@ pub(crate) struct TopicChange {
     /// The new replication factor, and whether any partition loses replicas by it.
     pub(crate) replicas: Option<(i16, bool)>,
     pub(crate) delete: Option<Uuid>,
+    /// The document's values of `KEEPING_KEYS`, for the claim.
+    pub(crate) applied: BTreeMap<String, String>,
 }
 
 /// Fills the step with the differences between a topic and its document.
@@ -59,6 +71,8 @@ pub(super) fn compare(
         step.leave_alone("because it is an internal topic");
         return None;
     }
+    let keeping = desired.config.iter().filter(|(key, _)| KEEPING_KEYS.contains(&key.as_str()));
+    step.change.topic.applied = keeping.map(|(key, value)| (key.clone(), value.clone())).collect();
     let Some(state) = snapshot.topics.get(&id.name) else {
         create(step, id, desired);
         return Some(String::new());
@@ -96,6 +110,36 @@ fn compare_existing(step: &mut Step, id: &ObjectId, desired: &Topic, request: &R
     // `reject_losses` does nothing if the step has no losses, or if the request forces the adoption.
     if is_checked && snapshot.is_adoption(id) && !request.add_only {
         guards::reject_losses(step, id, request, "put the present value into the document");
+    }
+    // An adoption has its own check above, and a forced transfer waives both.
+    if let Some(claim) = snapshot.claims.get(id).filter(|claim| claim.transfer.is_none() && !snapshot.is_adoption(id)) {
+        keep_changes_by_hand(step, id, claim, snapshot);
+    }
+}
+
+/// Rejects a step that deletes records by undoing a change by hand, such as a retention that was raised in an incident.
+fn keep_changes_by_hand(step: &mut Step, id: &ObjectId, claim: &Claim, snapshot: &Snapshot) {
+    let mut changes = step.change.topic.config.iter().filter(|change| KEEPING_KEYS.contains(&change.name.as_str()));
+    let problem = changes.find_map(|ConfigChange { name: key, value, .. }| {
+        let old = snapshot.topics[&id.name].setting(key)?;
+        let is_own = match claim.applied.get(key) {
+            Some(applied) => old.is_override && is_same(old, applied),
+            None => !old.is_override,
+        };
+        let new = value.as_ref().or(snapshot.topic_defaults.get(key));
+        let risk = risk(key, &old.value, new.map(String::as_str)).filter(|_| !is_own)?;
+        let flag = match value {
+            Some(value) => format!("--set {}", config::shell_word(&format!("{key}={value}"))),
+            None => format!("--delete {key}"),
+        };
+        Some(format!(
+            "its owner has not applied `{key}: {}`, so that may be a change by hand, and undoing it {risk}; put that \
+             value into the document, or if it is no longer needed, run `vltava configs alter --topic {} {flag}`",
+            old.value, id.name
+        ))
+    });
+    if let Some(message) = problem {
+        step.reject(message);
     }
 }
 

@@ -25,13 +25,15 @@ fn with_topic(overrides: &str) -> Snapshot {
         kind: ConfigValueKind::String,
         is_override: true,
     };
-    let settings = overrides.split(' ').filter_map(|it| it.split_once('=')).map(setting).collect();
+    let pairs = || overrides.split(' ').filter_map(|it| it.split_once('='));
+    let settings = pairs().map(setting).collect();
+    let applied = pairs().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     let id: Uuid = "MkU3OEVBNTcwNTJENDM2Qg".parse().expect("a valid id");
     let mut snapshot = Snapshot::default();
     snapshot
         .topics
         .insert("a".to_owned(), TopicState { id, partitions: 2, replicas: (1, 1), settings, ..TopicState::default() });
-    let claim = Claim { owner: "shop".to_owned(), identity: id.to_string(), ..Claim::default() };
+    let claim = Claim { owner: "shop".to_owned(), identity: id.to_string(), applied, ..Claim::default() };
     snapshot.claims.insert(ObjectId::new(Kind::Topic, "a"), claim);
     snapshot
 }
@@ -94,6 +96,31 @@ fn only_changes_that_delete_records_or_lower_a_limit_are_marked() {
     ] {
         let step = only_step(&as_shop(vec![document(Kind::Topic, json!({ "config": config }))]), &with_topic(old));
         assert_eq!(step.lines()[0].risk.is_some(), is_marked, "{old} {config}");
+    }
+}
+
+#[test]
+fn change_by_hand_is_not_undone_if_that_deletes_records() {
+    let id = ObjectId::new(Kind::Topic, "a");
+    for (applied, present, config, remedy) in [
+        ("retention.ms=10", "retention.ms=99", json!({ "retention.ms": 10 }), Some("--set retention.ms=10")),
+        ("retention.ms=10", "retention.ms=99", json!({ "retention.ms": 50 }), Some("--set retention.ms=50")),
+        ("", "retention.bytes=-1", json!({}), Some("--delete retention.bytes")),
+        ("", "cleanup.policy=compact", json!({ "cleanup.policy": "delete" }), Some("--set cleanup.policy=delete")),
+        ("retention.ms=10", "retention.ms=99", json!({ "retention.ms": 99 }), None),
+        ("retention.ms=10", "retention.ms=5", json!({ "retention.ms": 10 }), None),
+        ("retention.ms=10", "retention.ms=10", json!({ "retention.ms": 5 }), None),
+        ("", "max.message.bytes=99", json!({}), None),
+    ] {
+        let mut snapshot = with_topic(present);
+        snapshot.claims = with_topic(applied).claims;
+        let request = as_shop(vec![document(Kind::Topic, json!({ "config": config }))]);
+        let problem = only_step(&request, &snapshot).problem.map(|problem| problem.message);
+        assert_eq!(problem.is_some(), remedy.is_some(), "{present} {config}: {problem:?}");
+        assert!(problem.unwrap_or_default().contains(remedy.unwrap_or_default()), "{present} {config}");
+
+        snapshot.claims.get_mut(&id).unwrap().transfer = Some(Transfer::Forced);
+        assert!(only_step(&request, &snapshot).problem.is_none());
     }
 }
 
