@@ -211,7 +211,7 @@ class Validation(unittest.TestCase):
             self.assertEqual(producer.transaction("commit"), OK, client)
             self.assertEqual(committed_values(self.node.address, topic), [writer.record(2).value])
 
-    def test_killed_registry_rejects_and_reorders_no_valid_record(self) -> None:
+    def test_killed_registry_rejects_no_valid_record_and_keeps_idempotent_order(self) -> None:
         runs = []
         modes = ("plain", "idempotent", "transactional")
         for index, (client, mode) in enumerate(itertools.product(CLIENTS, modes)):
@@ -246,7 +246,8 @@ class Validation(unittest.TestCase):
             self.assertEqual(producer.results(), [OK] * (len(records) - 1), (client, mode))
             if mode == "transactional":
                 self.assertEqual(producer.transaction("commit"), OK, client)
-            self.assertEqual(committed_values(self.node.address, topic), [it.value for it in records], (client, mode))
+            compare = self.assertCountEqual if mode == "plain" else self.assertEqual
+            compare(committed_values(self.node.address, topic), [it.value for it in records], (client, mode))
 
     def metric(self, start: str) -> float:
         with OPENER.open(f"http://{self.metrics}/metrics", timeout=TIMEOUT_SECONDS) as response:

@@ -353,26 +353,14 @@ async fn unused_id_is_confirmed_again_before_it_passes_unless_the_registry_is_si
     assert_eq!(produce(&cluster, 1, &request(&[framed(2, "known")])).await, OK);
 }
 
-/// How a producer with five requests in flight retries.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Retries {
-    /// The same batches with their sequence numbers, in order.
-    Idempotent,
-    /// The same batches, in any order.
-    AsJava,
-    /// New batches, in order.
-    AsLibrdkafka,
-}
-
 #[tokio::test(start_paused = true)]
-async fn retries_after_a_long_outage_keep_their_order() {
+async fn idempotent_retries_after_a_long_outage_keep_their_order() {
     testkit::simulate();
     let (cluster, registry) = start(brokers(1), &[1]).await;
     write(&cluster, 1, "t", &[&framed(1, "known")]).await;
     let mut expected = vec![framed(1, "known")];
 
-    for seed in types::test_size::seeds(0..18) {
-        let retries = [Retries::Idempotent, Retries::AsJava, Retries::AsLibrdkafka][seed as usize % 3];
+    for seed in types::test_size::seeds(0..6) {
         let mut state = seed;
         let mut below = |bound: usize| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -398,10 +386,7 @@ async fn retries_after_a_long_outage_keep_their_order() {
                 batches.push(unsent.drain(..unsent.len().min(1 + below(3))).collect());
             }
             let to_request = |batch: &Vec<usize>| {
-                let mut builder = BatchBuilder::new(0);
-                if retries == Retries::Idempotent {
-                    builder = builder.producer(seed as i64, 0, batch[0] as i32);
-                }
+                let mut builder = BatchBuilder::new(0).producer(seed as i64, 0, batch[0] as i32);
                 for index in batch {
                     builder.append(0, None, Some(values[*index].as_bytes()), &[]);
                 }
@@ -416,34 +401,24 @@ async fn retries_after_a_long_outage_keep_their_order() {
                 registry.set_down(failed_rounds < rounds_of_outage);
                 tokio::time::sleep(Duration::from_millis(500)).await;
             }
-            match retries {
-                Retries::Idempotent => {}
-                Retries::AsJava => (1..failed.len()).for_each(|index| failed.swap(index, below(index + 1))),
-                Retries::AsLibrdkafka => unsent = failed.drain(..).flatten().chain(unsent).collect(),
-            }
         }
         // One further round starts the lookup, and in the next one the first batch passes.
         assert!((rounds_of_outage..=rounds_of_outage + 2).contains(&failed_rounds), "seed {seed}: {failed_rounds}");
         expected.extend(values);
-        assert_eq!(stored(&cluster, 1, "t"), expected, "seed {seed}, {retries:?}");
+        assert_eq!(stored(&cluster, 1, "t"), expected, "seed {seed}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn producer_that_gives_a_batch_up_continues_with_known_ids() {
+async fn producer_without_retries_loses_no_batch_with_known_ids() {
     testkit::simulate();
     let (cluster, registry) = start(brokers(1), &[1]).await;
     write(&cluster, 1, "t", &[&framed(1, "known")]).await;
     registry.set_down(true);
     let mut client = Client::connect(cluster.address(1)).await;
-    assert_eq!(pipeline(&mut client, &[request(&[framed(2, "given up")])]).await, [NotEnoughReplicas]);
-
-    let mut count = 0;
-    let next = async || {
-        count += 1;
-        pipeline(&mut client, &[request(&[framed(1, &count.to_string())])]).await
-    };
-    eventually_eq("a later batch passes", next, [OK]).await;
+    let batches = [request(&[framed(2, "given up")]), request(&[framed(1, "in flight")])];
+    assert_eq!(pipeline(&mut client, &batches).await, [NotEnoughReplicas, OK]);
+    assert_eq!(pipeline(&mut client, &[request(&[framed(1, "later")])]).await, [OK]);
 }
 
 #[tokio::test(start_paused = true)]

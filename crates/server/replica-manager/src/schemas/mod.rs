@@ -75,8 +75,6 @@ pub enum SchemaError {
     /// The cause is left to the condition, because it can name the registry's address.
     #[error("the broker cannot look up {0} in the Schema Registry; retry, and see `vltava cluster conditions`")]
     Unavailable(SchemaRef),
-    #[error("an earlier batch has failed for lack of the Schema Registry, and must be retried first")]
-    BehindRetry,
 }
 
 impl SchemaError {
@@ -84,9 +82,7 @@ impl SchemaError {
         match self {
             SchemaError::Invalid { .. } => ErrorCode::InvalidRecord,
             // Producers retry this code without a Metadata request, and know that the batch is not in the log.
-            SchemaError::Unknown(_) | SchemaError::Unavailable(_) | SchemaError::BehindRetry => {
-                ErrorCode::NotEnoughReplicas
-            }
+            SchemaError::Unknown(_) | SchemaError::Unavailable(_) => ErrorCode::NotEnoughReplicas,
         }
     }
 }

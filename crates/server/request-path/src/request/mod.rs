@@ -12,7 +12,6 @@ mod outcome;
 mod peer;
 mod pending_writes;
 pub mod rejected_batches;
-pub mod retry_order;
 mod session;
 mod topic_traffic;
 

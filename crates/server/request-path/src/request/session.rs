@@ -28,7 +28,6 @@ use super::changes::Routines;
 use super::peer::PeerState;
 use super::pending_writes::PendingWrites;
 use super::rejected_batches::RejectedBatches;
-use super::retry_order::RetryOrder;
 
 /// About how much memory a group takes beside its name.
 const GROUP_BYTES: usize = 64;
@@ -84,8 +83,6 @@ pub struct Session {
     share_sessions: ConnectionSessions,
     /// The idempotent batches that have failed with a retriable error.
     rejected_batches: RejectedBatches,
-    /// Keeps the batches of a producer without idempotence in order while the Schema Registry is down.
-    retry_order: RetryOrder,
     usage: ClientUsage,
     /// Keeps the connection in the node's list of clients until the session is dropped.
     _registration: Registration,
@@ -142,7 +139,6 @@ impl Session {
             alarm: Alarm::default(),
             share_sessions: ConnectionSessions::default(),
             rejected_batches: RejectedBatches::default(),
-            retry_order: RetryOrder::default(),
         })
     }
 
@@ -211,10 +207,6 @@ impl Session {
 
     pub fn peer(&self) -> &PeerState {
         &self.peer
-    }
-
-    pub(crate) fn retry_order(&self) -> &RetryOrder {
-        &self.retry_order
     }
 
     pub fn rejected_batches(&self) -> &RejectedBatches {

@@ -3,8 +3,6 @@
 //! Such a request waits for a transaction coordinator or the Schema Registry, or during a controlled shutdown. It then
 //! writes its own batches.
 
-use std::time::Duration;
-
 use crate::api::first_poll::FirstPoll;
 use crate::request::{Context, Postponed, Session};
 
@@ -19,8 +17,7 @@ pub(super) enum Progress<'s> {
     /// It has not, so the connection writes its batches with those of the other requests.
     FirstPoll(FirstPoll),
     /// It has, and the connection has written the batches of the other requests without it.
-    /// `None` only during [`RequestOrder::admit_later_requests`].
-    Waited(Option<Postponed<'s>>),
+    Waited(Postponed<'s>),
 }
 
 impl<'s> RequestOrder<'s> {
@@ -33,20 +30,8 @@ impl<'s> RequestOrder<'s> {
     pub(super) fn block_later_requests(&mut self) {
         if matches!(self.progress, Progress::FirstPoll(_)) {
             // The connection starts no further request while this guard lives.
-            self.progress = Progress::Waited(Some(self.session.postpone()));
+            self.progress = Progress::Waited(self.session.postpone());
         }
-    }
-
-    /// Lets the connection start further requests for a while. Returns false if another request is then waiting to
-    /// queue its batches.
-    pub(super) async fn admit_later_requests(&mut self, duration: Duration) -> bool {
-        // Dropping the guard unblocks the connection.
-        self.progress = Progress::Waited(None);
-        tasks::sleep(duration).await;
-
-        let is_alone = !self.session.blocks_later_requests();
-        self.progress = Progress::Waited(Some(self.session.postpone()));
-        is_alone
     }
 
     pub(super) fn into_progress(self) -> Progress<'s> {

@@ -98,16 +98,7 @@ impl Queued {
 
             let code = match (topic, guard, partition) {
                 (Ok(topic), Ok(guard), Some(partition)) => {
-                    // `retry_order` has this connection's batches that their producer is about to retry. If there are
-                    // none, no batch can overtake one.
-                    if context.session.retry_order().is_empty() {
-                        self.add_batch(context, topic, partition, slot, &records, guard);
-                    } else {
-                        // `add_in_turn` adds the batch only if it overtakes none of those. `unknown: None` means that
-                        // the batch waits for no schema lookup.
-                        let batch = DeferredBatch { slot, partition: partition.clone(), records, guard, unknown: None };
-                        self.add_in_turn(context, topic, batch);
-                    }
+                    self.add_batch(context, topic, partition, slot, &records, guard);
                     continue;
                 }
                 // `why_missing` gives KAFKA_STORAGE_ERROR for an offline replica, and otherwise NOT_LEADER_OR_FOLLOWER.
