@@ -23,12 +23,13 @@ class Proxy(Server):
 
 
 class Haproxy(Server):
-    """It has HAProxy's defaults, with which it resets the connections that it no longer needs."""
+    """It has HAProxy's defaults, and the two settings of docs/reference/rest-proxy.md."""
 
     def __init__(self, name: str, folder: Path, proxies: Sequence[Proxy]) -> None:
         super().__init__(name, folder)
         lines = ["global", "maxconn 200", "nbthread 1",
                  "defaults", "mode http", "timeout connect 60s", "timeout client 150s", "timeout server 150s",
+                 "http-reuse always", "option abortonclose",
                  "listen proxies", f"bind {self.address}", *(f"server {it.name} {it.address}" for it in proxies)]
         file = folder / f"{name}.cfg"
         file.write_text("\n".join(lines) + "\n")

@@ -1,9 +1,15 @@
 """What readers get when their connection, their topic or their broker fails."""
 
+import http.client
+import json
 import random
 import select
 import socket
+import ssl
+import subprocess
+from contextlib import closing
 
+from harness.ports import reserve_port
 from harness.topics import command, create_topic
 from harness.waiting import TIMEOUT_SECONDS, wait_for
 from proxy import journeys
@@ -22,8 +28,7 @@ def abandon_read(proxy, instance):
 
 def test_commit_does_not_pass_an_unread_response(node, folder):
     create_topic(node, "unread")
-    with (Proxy("direct-proxy", folder, node.address, {"redeliver.after.reset": "true"}) as proxy,
-          proxy.caller() as caller):
+    with Proxy("direct-proxy", folder, node.address) as proxy, proxy.caller() as caller:
         journeys.produce(caller, "unread", 1, 2, 3)
         instance = journeys.subscribe(caller, "hasty", "unread", {"auto.commit.enable": "false"})
         assert journeys.read(caller, instance, "?max_bytes=1") == [1]
@@ -31,6 +36,38 @@ def test_commit_does_not_pass_an_unread_response(node, folder):
         caller.call("POST", f"{instance}/offsets")
         assert journeys.committed(caller, instance, "unread") == 1
         assert journeys.read(caller, instance, "?max_bytes=1") == [2]
+
+
+def test_only_an_unread_response_is_repeated_over_https_without_keep_alive(node, folder):
+    create_topic(node, "secured")
+    key = folder / "proxy.pem"
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+                    "-subj", "/CN=localhost", "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", key],
+                   capture_output=True, check=True)
+    context, port = ssl.create_default_context(cafile=key), reserve_port()
+    proxy = Proxy("secured-proxy", folder, node.address)
+    with (folder / "secured-proxy.properties").open("a") as file:
+        file.write(f"listeners={proxy.url},https://127.0.0.1:{port}\n"
+                   f"ssl.keystore.type=PEM\nssl.keystore.location={key}\n")
+
+    def read(is_abandoned=False):
+        with closing(http.client.HTTPSConnection("127.0.0.1", port, context=context)) as connection:
+            # A first exchange takes the session tickets from the socket.
+            connection.request("GET", "/topics")
+            connection.getresponse().read()
+            connection.request("GET", f"{instance}/records?max_bytes=1&timeout=60000", headers={"Connection": "close"})
+            if not is_abandoned:
+                return [it["value"] for it in json.load(connection.getresponse())]
+            closed = select.poll()
+            closed.register(connection.sock, select.POLLRDHUP)
+            return closed.poll(TIMEOUT_SECONDS * 1000)
+
+    with proxy, proxy.caller() as caller:
+        journeys.produce(caller, "secured", 1, 2, 3)
+        instance = journeys.subscribe(caller, "careful", "secured")
+        assert read() == [1]
+        assert read(is_abandoned=True)
+        assert [read(), read()] == [[2], [3]]
 
 
 def test_each_record_arrives_once_behind_haproxy(node, proxy, folder):

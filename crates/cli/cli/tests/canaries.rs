@@ -161,7 +161,7 @@ const CANARIES: &[Canary] = &[
     ("last-stable-offset-one-ahead", "vltava", "cli", "histories::"),
     // The REST proxy.
     ("proxy-commits-unconfirmed", "rest-proxy", "proxy", "consume::no_sequence_of_requests"),
-    ("proxy-repeats-after-reset", "rest-proxy", "proxy", "consume::load_balancer_that_resets"),
+    ("proxy-confirms-after-reset", "rest-proxy", "proxy", "consume::unread_response_is_returned"),
     ("proxy-keeps-first-token", "rest-proxy", "proxy", "security::instance_and_jobs_outlive"),
 ];
 

@@ -22,7 +22,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-use crate::delivery::{TrackedSocket, lock};
+use crate::delivery::{QuietClose, TrackedSocket, lock};
 use crate::server::Shared;
 use crate::{Delivery, HttpError, Outcome, Principal, Tracker, browser, compression};
 
@@ -112,7 +112,7 @@ pub(crate) async fn serve(connection: Arc<Connection>, socket: TcpStream, is_htt
         true => tokio::select! {
             // Unboxed, the handshake's state would be part of every connection's task.
             done = Box::pin(handshake(&connection, socket, revoked.clone())) => match done {
-                Some(established) => established,
+                Some((stream, watch)) => (Box::new(QuietClose { stream, connection: connection.clone() }), watch),
                 None => return,
             },
             () = &mut timed_out => return,

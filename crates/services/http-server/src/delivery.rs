@@ -54,7 +54,7 @@ struct Progress {
 #[derive(Debug)]
 struct Probe {
     socket: std::net::TcpStream,
-    /// The bytes that were written after the response, such as TLS's `close_notify`.
+    /// The bytes that were written after the response, such as the response to a pipelined request.
     later_bytes: usize,
     /// The server has sent its FIN.
     is_shut_down: bool,
@@ -293,5 +293,48 @@ impl AsyncWrite for TrackedSocket {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         lock(&self.connection.sent).take().inspect(Delivery::shut_down);
         Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
+}
+
+/// A TLS stream that sends no `close_notify` after a tracked response. A client that has read the whole response would
+/// leave that alert unread, and so reset the connection exactly like one that has read nothing. The response has a
+/// length, so the client needs no alert to see that it is complete.
+pub(crate) struct QuietClose<S> {
+    pub(crate) stream: S,
+    pub(crate) connection: Arc<Connection>,
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for QuietClose<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for QuietClose<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
+        // Dropping the `TrackedSocket` then ends the sending side.
+        let follows_tracked = lock(&self.connection.sent).is_some();
+        if follows_tracked { Poll::Ready(Ok(())) } else { Pin::new(&mut self.stream).poll_shutdown(cx) }
     }
 }

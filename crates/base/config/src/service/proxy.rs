@@ -29,8 +29,8 @@ const ROWS: &[Row] = rows! {
         "Consumer keys."
     "read.cursor.required" = Is("false");
         "Rejects reads, and commits without offsets, that have no `cursor`."
-    "redeliver.after.reset" = Is("false");
-        "Whether every reset connection means that its response was not received. Not for use behind HAProxy."
+    "redeliver.after.reset" = Is("true");
+        "Whether a response is delivered again if its connection was reset. `false` can lose records."
     "schema.registry.url" = Is("http://localhost:8081");
         "The Schema Registry."
     "schema.registry.*" = Derived("the caller's credentials");

@@ -36,9 +36,10 @@ use crate::shared::Shared;
 
 /// How long a read that has records waits for those of other partitions.
 const LINGER: Duration = Duration::from_millis(20);
-/// Some load balancers reset every connection. With `redeliver.after.reset`, their callers would never advance, so this
-/// many in a row are an error.
+/// Some load balancers reset every connection. Their callers would never advance, so this many in a row are an error.
 const MAX_RESETS: u32 = 3;
+const RESET_REMEDY: &str = "If a load balancer resets every connection, make it keep them (for HAProxy: `http-reuse \
+    always` and `option abortonclose`), or pass the header Vltava-Cursor back as `?cursor=`";
 /// How long an automatic commit may delay requests. It continues in the background.
 const AUTO_COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an idle instance waits for a fetch in flight before it looks at its group.
@@ -315,10 +316,11 @@ impl Task {
         let Some(outcome) = self.last_response.lock().as_ref().map(|sent| sent.outcome(arrival)) else { return Ok(()) };
         let outcome = outcome.await;
         *self.last_response.lock() = None;
-        // A reset connection counts as a delivery unless `redeliver.after.reset` is set. `planted` is a deliberate bug
-        // that only tests turn on.
+        // A client that dies before it reads a response resets its connection, and so does a load balancer that has
+        // read it. A repetition is the lesser harm. `planted` is a deliberate bug that only tests turn on.
         let is_reset = outcome == Outcome::Reset
-            && (self.shared.config.redelivers_after_reset || types::canary::planted("proxy-repeats-after-reset"));
+            && self.shared.config.redelivers_after_reset
+            && !types::canary::planted("proxy-confirms-after-reset");
         self.resets = if is_reset { self.resets + 1 } else { 0 };
         if outcome == Outcome::Lost || is_reset {
             self.shared.monitor.counters.lost.add(1);
@@ -331,7 +333,7 @@ impl Task {
             self.resets = 0;
             let message = format!(
                 "the connections of the last {MAX_RESETS} reads were reset, so the next read returns their records again. \
-                 If a load balancer resets every connection, set the proxy's key redeliver.after.reset=false"
+                 {RESET_REMEDY}"
             );
             tracing::warn!("{message}");
             return Err(Code::Retriable.with(message));
@@ -346,6 +348,13 @@ impl Task {
         if has_evidence && self.last_response.lock().as_ref().is_some_and(|sent| sent.may_be_confirmed_by(arrival)) {
             // After an error the records stay uncommitted, and are delivered again.
             let _ = self.confirm(arrival).await;
+            // A job that reads once and leaves never reaches `MAX_RESETS`.
+            if self.resets > 0 {
+                tracing::warn!(
+                    "the connection of an instance's last read was reset, so its records are delivered again. \
+                     {RESET_REMEDY}"
+                );
+            }
         }
         if self.commit_interval.is_some() { self.last_commit().await } else { Ok(()) }
     }

@@ -15,9 +15,6 @@ use vltava_client::Admin;
 
 use crate::harness::{Api, admin, broker, list, read_until, start};
 
-/// `lose_response` acknowledges a response before it resets the connection, which only this key counts as a loss.
-const RESET_IS_LOSS: (&str, &str) = ("redeliver.after.reset", "true");
-
 /// The committed offsets of the partitions of `t`.
 async fn committed(admin: &Admin, group: &str) -> Vec<(i64, i64)> {
     let offsets = admin.list_group_offsets(group, None).await.unwrap().into_iter();
@@ -117,7 +114,7 @@ async fn response_that_has_not_arrived_is_delivered_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_response_is_returned_again_however_often_the_client_resets() {
     let broker = broker(1, &[]).await;
-    let (_proxy, api) = start(&broker, &[RESET_IS_LOSS]).await;
+    let (_proxy, api) = start(&broker, &[]).await;
     api.produce(10..40, 1).await;
     let instance = api.subscriber("g", "a", true).await;
     let request = format!("GET {instance}/records?timeout=60000&max_bytes=4");
@@ -128,15 +125,15 @@ async fn unread_response_is_returned_again_however_often_the_client_resets() {
         for _ in 0..3 {
             api.lose_response(&request).await;
         }
-        assert!(api.fails(&request, "", 50003).await.contains("redeliver.after.reset=false"));
+        assert!(api.fails(&request, "", 50003).await.contains("http-reuse always"));
     }
     assert_eq!(api.read(&instance, 4).await, [12, 13]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn load_balancer_that_resets_every_connection_causes_no_repetition() {
+async fn load_balancer_that_resets_every_connection_can_be_trusted() {
     let broker = broker(1, &[]).await;
-    let (_proxy, api) = start(&broker, &[]).await;
+    let (_proxy, api) = start(&broker, &[("redeliver.after.reset", "false")]).await;
     api.produce(10..40, 1).await;
     let instance = api.subscriber("g", "a", true).await;
     for _ in 0..4 {
@@ -150,7 +147,7 @@ async fn load_balancer_that_resets_every_connection_causes_no_repetition() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn response_that_is_lost_at_a_forwarding_proxy_is_returned_again() {
     let broker = broker(1, &[]).await;
-    let (_first, owner) = start(&broker, &[RESET_IS_LOSS]).await;
+    let (_first, owner) = start(&broker, &[]).await;
     let (_second, other) = start(&broker, &[]).await;
     owner.produce(10..40, 1).await;
     let instance = owner.subscriber("g", "a", false).await;
@@ -164,7 +161,7 @@ async fn response_that_is_lost_at_a_forwarding_proxy_is_returned_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn read_that_a_load_balancer_keeps_open_gets_no_records_after_the_next_read() {
     let broker = broker(1, &[]).await;
-    let (_proxy, api) = start(&broker, &[RESET_IS_LOSS]).await;
+    let (_proxy, api) = start(&broker, &[]).await;
     api.produce(10..11, 1).await;
     let instance = api.subscriber("g", "a", false).await;
     let read = format!("GET {instance}/records?timeout=60000");
@@ -329,7 +326,7 @@ async fn run_sequences(rounds: u64, set: &[(&str, &str)]) {
     let heartbeats =
         [("group.consumer.heartbeat.interval.ms", "50"), ("group.consumer.min.heartbeat.interval.ms", "50")];
     let broker = broker(3, &heartbeats).await;
-    let keys = [("consumer.auto.commit.interval.ms", "20"), ("consumer.max.poll.records", "7"), RESET_IS_LOSS];
+    let keys = [("consumer.auto.commit.interval.ms", "20"), ("consumer.max.poll.records", "7")];
     let keys = [&keys, set].concat();
     let (_proxy, api) = start(&broker, &keys).await;
     let (_other, other) = start(&broker, &keys).await;
