@@ -180,7 +180,8 @@ def test_owners_are_kept_apart(site):
 
 def test_retention_that_was_raised_by_hand_stays(site):
     def apply(retention, code=0):
-        return site.apply(as_stream([topic("incident", config={"retention.ms": retention})]), "--owner", "duty", code=code)
+        documents = [topic("incident", config={"retention.ms": retention})]
+        return site.apply(as_stream(documents), "--owner", "duty", code=code)
 
     def set_by_hand(retention):
         site.run("configs", "alter", "--topic", "incident", "--set", f"retention.ms={retention}")

@@ -76,7 +76,7 @@ def check_killed_redrive(nodes: Cluster, report: Callable[[str], None]) -> None:
     queue.run("configs alter --group vltava-redrive.killed --set consumer.session.timeout.ms=2000")
     queue.run("produce killed", text="".join(f"{number}\n" for number in range(count)))
     reject(queue, count)
-    command = [VLTAVA, "groups", "redrive", "killed", "--execute", "--allow-unverified", "-b", nodes.bootstrap]
+    command = [str(VLTAVA), "groups", "redrive", "killed", "--execute", "--allow-unverified", "-b", nodes.bootstrap]
     with closing(confluent_kafka.Consumer(nodes.client_settings | {"group.id": "unused"})) as watcher:
         def end() -> int:
             return watcher.get_watermark_offsets(confluent_kafka.TopicPartition("killed", 0), TIMEOUT_SECONDS)[1]
