@@ -8,7 +8,7 @@ use bytes::Bytes;
 use terminal::exit::Failure;
 use terminal::output::counted;
 use types::{SharedSort, TopicPartition};
-use vltava_client::{ConsumerRecord, Header};
+use vltava_client::{Admin, ConsumerRecord, Header, IsolationLevel, OffsetSpec};
 
 const MAX_HELD_BYTES: usize = 1 << 30;
 
@@ -33,6 +33,21 @@ struct Last {
     timestamp_ms: i64,
     /// `None` for a tombstone, and for a record that the filter leaves out. Both still replace earlier ones.
     record: Option<ConsumerRecord>,
+}
+
+/// For `--current`: fails if a partition has lost its oldest records, because a key's newest one can be of any age.
+/// Compaction does not move the log start offset.
+pub(super) async fn check_whole(admin: &Admin, partitions: Vec<TopicPartition>) -> Result<(), Failure> {
+    let specs = Vec::from_iter(partitions.into_iter().map(|partition| (partition, OffsetSpec::Earliest)));
+    for (partition, start) in admin.list_offsets(specs, IsolationLevel::ReadUncommitted).await {
+        if start?.offset > Some(0) {
+            return Err(Failure::new(format!(
+                "the oldest records of {partition} have been deleted, so --current would lack the keys that have not \
+                 changed since; add --from earliest to print the keys that remain"
+            )));
+        }
+    }
+    Ok(())
 }
 
 impl Held {
