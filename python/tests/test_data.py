@@ -196,25 +196,23 @@ STEPS = {
 
 
 @pytest.mark.parametrize("step", STEPS.values(), ids=STEPS)
-@pytest.mark.parametrize("on_none", ["warn", "fail", "delete"])
-def test_result_none_is_reported_unless_it_is_meant(caplog, step, on_none):
-    app = App("app", on_none=on_none)
+@pytest.mark.parametrize("options", [{}, {"on_none": "delete"}])
+def test_result_none_fails_unless_it_is_meant(caplog, step, options):
+    app = App("app", **options)
     step(app, {0: None, 1: DELETE}.get).to("out")
     driver = TestDriver(app)
     driver.send("in", "a", 1)
     driver.send("in", "a", None)
     assert ({it.value for it in driver.read_raw("out")}, caplog.text) == ({None}, "")
-    if on_none == "fail":
+    if options:
+        driver.send("in", "a", 0)
+    else:
         with pytest.raises(TypeError, match="returned None"):
             driver.send("in", "a", 0)
-        return
-    for _ in range(2):
-        driver.send("in", "a", 0)
-    assert caplog.text.count("returned None") == (on_none == "warn")
 
 
 def test_none_in_a_pair_is_a_tombstone_but_a_missing_pair_fails(caplog):
-    app = App("app", on_none="fail")
+    app = App("app")
     app.stream("in").map(lambda key, value: (key, None) if value else None).to("out")
     driver = TestDriver(app)
     driver.send("in", "a", 1)
@@ -230,7 +228,7 @@ def test_function_without_return_is_reported_before_the_start(caplog):
     stream = App("app").stream("in")
     stream.map_values(lambda it: it if it else None).filter(lambda it: it or None).for_each(enrich)
     assert caplog.text == ""
-    stream.map_values(enrich)
-    assert "enrich in map-values never returns a value" in caplog.text
+    with pytest.raises(TypeError, match="enrich in map-values never returns a value"):
+        stream.map_values(enrich)
     with pytest.raises(TypeError, match="enrich in table-filter never returns"):
-        App("app", on_none="fail").table("in").filter(enrich)
+        App("app").table("in").filter(enrich)

@@ -30,7 +30,7 @@ def fail(*_):
 
 async def fail_later(*_):
     await asyncio.sleep(0)
-    fail()
+    return fail()
 
 
 class Failing(vs.Serde):

@@ -89,9 +89,11 @@ class App:
     `check_partitions` stops the application at a record of a joined topic that is not in the murmur2 partition of its
     key. Turn it off only if all joined topics share another partitioner, and none is a repartition topic.
 
+    A record fails if `map_values` or a joiner returns `None` instead of a value or `DELETE`. `on_none="delete"` makes
+    that a tombstone.
+
     By default, these cause one warning each. `check_timestamps=True` fails a record whose timestamp looks like seconds
-    or microseconds. `on_none="fail"` fails a record for which `map_values` or a joiner returns `None` instead of a
-    value or `DELETE`, and "delete" accepts it. With `keep_text=True`, new values of a text stream are text, not JSON.
+    or microseconds. With `keep_text=True`, new values of a text stream are text, not JSON.
     """
 
     def __init__(
@@ -108,14 +110,14 @@ class App:
         async_concurrency: int = 64,
         check_partitions: bool = True,
         check_timestamps: bool = False,
-        on_none: NoneAction = "warn",
+        on_none: NoneAction = "fail",
         keep_text: bool = False,
         config: Mapping[str, object] | None = None,
     ) -> None:
         if is_async(on_error) or not (callable(on_error) or on_error in (None, "fail", "skip")):
             raise ValueError(f'on_error must be "fail", "skip" or a function that is not async, not {on_error!r}')
-        if on_none not in ("warn", "fail", "delete"):
-            raise ValueError(f'on_none must be "warn", "fail" or "delete", not {on_none!r}')
+        if on_none not in ("fail", "delete"):
+            raise ValueError(f'on_none must be "fail" or "delete", not {on_none!r}')
         self.application_id = application_id
         self.config: dict[str, object] = {
             "bootstrap.servers": bootstrap_servers,

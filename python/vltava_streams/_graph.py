@@ -14,7 +14,6 @@ from ._errors import TopologyError
 from ._expr import Expr, acc, col, key, left, lit, right
 from ._functions import never_returns_value
 from ._loop import Coroutines
-from ._process import logger
 from ._serde import Format, resolve
 from ._values import DELETE, Duration, K, R, V, W, isolate, optional_millis
 
@@ -31,7 +30,7 @@ def with_key(function: Callable[..., R | Awaitable[R]]) -> WithKey[R]:
     return WithKey(function)
 
 
-NoneAction: TypeAlias = Literal["warn", "fail", "delete"]
+NoneAction: TypeAlias = Literal["fail", "delete"]
 Function: TypeAlias = Callable[[V], R | Awaitable[R]] | WithKey[R] | Expr
 Binary: TypeAlias = Callable[[K, W], R | Awaitable[R]] | WithKey[R] | Expr
 
@@ -166,18 +165,15 @@ class Graph:
         return self.new_value(step, function, result, given._node) if step in _VALUE_STEPS else result
 
     def new_value(self, step: str, function: object, result: _native.Expr, given: _native.Expr) -> _native.Expr:
-        """Turns `DELETE` into a tombstone, and reports the result `None` for a value that was not `None`."""
+        """Turns `DELETE` into a tombstone, and rejects the result `None` for a value that was not `None`."""
         return result.new_value(given, DELETE, lambda: self.report_none(step, function))
 
     def report_none(self, step: str, function: object) -> None:
-        problem = (
-            f"{_name(function)} in {step} returned None, which is a tombstone and deletes its key; return the new "
-            "value, or DELETE if you mean that"
-        )
         if self.on_none == "fail":
-            raise TypeError(problem)
-        if self.on_none == "warn":
-            logger.warning('%s. App(on_none="fail") makes this an error', problem)
+            raise TypeError(
+                f"{_name(function)} in {step} returned None, which would delete its key; return the new value, or "
+                "DELETE if you mean that"
+            )
 
     def starter(self, step: str, function: object, kind: str) -> Callable[[Any, Any, _native.Completion], None]:
         """Starts calls of an `async` function without waiting for them."""
@@ -215,11 +211,8 @@ class Graph:
         check_signature(step, function, list(parameters), hint.get(kind, ""))
         if inspect.isgeneratorfunction(function) and not step.startswith("flat"):
             raise TypeError(f"{step} would never run the body of a generator; use flat_map_values")
-        if step not in ("peek", "for-each") and self.on_none != "delete" and never_returns_value(function):
-            problem = f"{_name(function)} in {step} never returns a value, so it deletes or drops each record"
-            if self.on_none == "fail":
-                raise TypeError(problem)
-            logger.warning("%s", problem)
+        if step not in ("peek", "for-each") and self.on_none == "fail" and never_returns_value(function):
+            raise TypeError(f"{_name(function)} in {step} never returns a value, so it would delete or drop records")
         self.note_python(step, function)
         if not inspect.isasyncgenfunction(function):
             return function, parameters

@@ -24,9 +24,8 @@ if TYPE_CHECKING:
 class Table(Generic[K, V]):
     """The latest value of each key.
 
-    Its functions must be deterministic, because they also run for look-ups and old values. The result `DELETE` or
-    `None` deletes the row. An exception always stops the application, since skipping a change would leave later tables
-    wrong.
+    Its functions must be deterministic, because they also run for look-ups and old values. The result `DELETE`
+    deletes the row. An exception always stops the application, since skipping a change would leave later tables wrong.
     """
 
     _graph: Graph
