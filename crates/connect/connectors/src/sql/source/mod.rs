@@ -3,6 +3,7 @@
 mod config;
 mod decode;
 mod identity;
+mod open_writes;
 mod query;
 mod sample;
 mod tables;

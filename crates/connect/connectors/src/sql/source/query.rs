@@ -18,6 +18,13 @@ pub(super) struct Position {
     pub number: Option<i64>,
 }
 
+/// The rows that a poll may read: those before the time, and up to the number.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limit {
+    pub time: Timestamp,
+    pub number: Option<i64>,
+}
+
 impl Position {
     /// Reads an offset in the format of Confluent's JDBC source.
     pub(super) fn parse(offset: &SourceOffset) -> Result<Position> {
@@ -98,10 +105,8 @@ impl Query {
         Ok(Query { columns, from, number, time })
     }
 
-    /// The SQL for the rows after `position` and before `horizon`, in order.
-    /// The horizon is the database's time minus `timestamp.delay.interval.ms`, so that all earlier rows should have
-    /// been committed. Only the timestamp modes use it.
-    pub(super) fn sql(&self, position: Position, horizon: Timestamp, settings: &Settings) -> String {
+    /// The SQL for the rows after `position` and within `limit`, in order. Without a limit it selects none.
+    pub(super) fn sql(&self, position: Position, limit: Option<Limit>, settings: &Settings) -> String {
         let quote = |column: &Column| settings.dialect.quote(&column.name);
         let number = self.number.map(|index| quote(&self.columns[index]));
         let time = self.time.as_ref().map(|time| time.sql.clone());
@@ -111,14 +116,7 @@ impl Query {
             return format!("{query}\n{}", settings.suffix);
         }
 
-        let after_number = number.zip(position.number).map(|(column, last)| format!("{column} > {last}"));
-        let condition = match (&self.time, after_number) {
-            (Some(time), after_number) => time.condition(position.time, after_number, horizon, settings),
-            (None, Some(after_number)) => after_number,
-            // There is no position yet, or the mode is `bulk`. A row whose number is NULL has no position, and is left
-            // out.
-            (None, None) => order.first().map_or("1 = 1".to_owned(), |column| format!("{column} IS NOT NULL")),
-        };
+        let condition = limit.map_or("1 = 0".to_owned(), |limit| self.condition(position, limit, settings));
 
         // The row's time is selected as a further cell, which `take_position` removes.
         let aliased_time = time.map(|time| format!("{time} AS vltava_position"));
@@ -130,6 +128,49 @@ impl Query {
         let selected: Vec<String> = self.columns.iter().map(exact).chain(aliased_time).collect();
         let order = if order.is_empty() { String::new() } else { format!("ORDER BY {}", order.join(", ")) };
         format!("SELECT {} FROM {} WHERE {condition} {order} {}", selected.join(", "), self.from, settings.suffix)
+    }
+
+    /// The SQL condition for the rows after `position` and within `limit`.
+    fn condition(&self, position: Position, limit: Limit, settings: &Settings) -> String {
+        let number = self.number.map(|index| settings.dialect.quote(&self.columns[index].name));
+        let after_number = number.as_ref().zip(position.number).map(|(column, last)| format!("{column} > {last}"));
+        match (&self.time, number) {
+            (Some(time), _) => time.condition(position.time, after_number, limit.time, settings),
+            (None, Some(column)) => {
+                // A row whose number is NULL has no position, and is left out.
+                let start = after_number.unwrap_or_else(|| format!("{column} IS NOT NULL"));
+                let end = limit.number.map(|last| format!(" AND {column} <= {last}"));
+                start + &end.unwrap_or_default()
+            }
+            (None, None) => "1 = 1".to_owned(),
+        }
+    }
+
+    /// The SQL expression that orders the rows first: the time, or else the number. The mode `bulk` has none.
+    fn leading(&self, settings: &Settings) -> String {
+        let number = || self.number.map(|index| settings.dialect.quote(&self.columns[index].name));
+        self.time.as_ref().map(|time| time.sql.clone()).or_else(number).unwrap_or_default()
+    }
+
+    /// The SQL for the largest number after `position`, if the mode follows only a number.
+    pub(super) fn largest_new_number(&self, position: Position, limit: Limit, settings: &Settings) -> String {
+        let condition = self.condition(position, limit, settings);
+        format!("SELECT MAX({}) FROM {} WHERE {condition}", self.leading(settings), self.from)
+    }
+
+    /// The SQL for the `count` newest times or numbers after `position` and within `limit`, each with its row count.
+    pub(super) fn newest_counts(&self, position: Position, limit: Limit, count: usize, settings: &Settings) -> String {
+        let (leading, condition) = (self.leading(settings), self.condition(position, limit, settings));
+        let from = &self.from;
+        format!("SELECT {leading}, COUNT(*) FROM {from} WHERE {condition} GROUP BY 1 ORDER BY 1 DESC LIMIT {count}")
+    }
+
+    /// A time or a number from `newest_counts`, as an integer with the same order.
+    pub(super) fn rank(&self, cell: &Value, settings: &Settings) -> Option<i128> {
+        match &self.time {
+            Some(time) => decode::timestamp(cell, time.has_zone, &settings.zone).map(|time| time.as_nanosecond()),
+            None => decode::integer(cell).map(i128::from),
+        }
     }
 
     /// The incrementing column and the SQL for its largest value, if the mode follows only that column.

@@ -24,6 +24,7 @@ use types::Backoff;
 use super::config::Settings;
 use super::decode::{self, Decoder};
 use super::identity::{Identity, last_generated};
+use super::open_writes::OpenWrites;
 use super::query::{self, Position, Query};
 use super::watch::Watch;
 use crate::sql::connect;
@@ -164,6 +165,7 @@ struct Stream {
     /// Whether the last batch of the running query left the offset unchanged, so that a restart sends it again.
     would_repeat: bool,
     decoder: Option<Decoder>,
+    open_writes: OpenWrites,
     /// The position from which the configuration starts.
     initial: Position,
     /// Only for a table in the mode `incrementing`.
@@ -208,6 +210,7 @@ impl Stream {
             partition: partitions.swap_remove(0),
             would_repeat: false,
             decoder: None,
+            open_writes: OpenWrites::default(),
             next_end_check: Some(Instant::now()),
             table,
             initial,
@@ -239,7 +242,8 @@ impl Stream {
         let query = Query::new(self.table.as_ref(), columns, settings).map_err(Error::failed)?;
         // A decoder is valid only for the columns that it was made for.
         self.decoder.take_if(|decoder| decoder.columns != query.columns);
-        let sql = query.sql(self.position, horizon(database, settings).await?, settings);
+        let limit = self.open_writes.limit(database, self.table.as_ref(), &query, self.position, settings).await?;
+        let sql = query.sql(self.position, limit, settings);
         // The suffix (`query.suffix`) is the user's SQL, so the whole statement is checked to be a single SELECT.
         if !settings.suffix.is_empty() {
             query::describe_select(database, &sql).await?;
@@ -388,20 +392,6 @@ fn initial_position(context: &TaskContext) -> Result<Position> {
         ms => ms.map(Timestamp::from_millisecond).transpose().map_err(Error::fatal)?,
     };
     Ok(Position { time, number: config.integer("incrementing.initial") })
-}
-
-/// The time before which a timestamp mode reads.
-/// It is the database's time minus `timestamp.delay.interval.ms`, so that earlier rows have been committed.
-async fn horizon(database: &mut dyn Database, settings: &Settings) -> Result<Timestamp> {
-    if settings.timestamp.is_none() {
-        return Ok(Timestamp::MAX);
-    }
-    let rows = all_rows(database, settings.dialect.horizon()).await?;
-    // With this flag, a time without an offset is read as UTC.
-    let has_zone = true;
-    let now = rows.iter().flatten().next().and_then(|cell| decode::timestamp(cell, has_zone, &settings.zone));
-    now.and_then(|now| now.checked_sub(settings.delay).ok())
-        .ok_or_else(|| Error::failed("the database has no valid time"))
 }
 
 fn cell_bytes(cell: &Value) -> usize {

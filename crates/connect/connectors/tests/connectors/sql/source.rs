@@ -132,6 +132,41 @@ async fn open_transaction_holds_the_timestamp_mode_back_in_postgres() {
 }
 
 #[tokio::test]
+async fn row_that_commits_after_a_later_one_is_read() {
+    use mysql_async::prelude::Queryable;
+
+    let by_time = [("mode", "timestamp+incrementing"), ("timestamp.column.name", "at")];
+    for own in [&[("mode", "incrementing")][..], &by_time] {
+        for mut database in [Database::postgres().await, Database::mariadb().await].into_iter().flatten() {
+            let columns = match database {
+                Database::Postgres(_) => "id SERIAL PRIMARY KEY, at TIMESTAMPTZ NOT NULL DEFAULT now(), n INT",
+                _ => "id INT AUTO_INCREMENT PRIMARY KEY, at TIMESTAMP(6) NOT NULL DEFAULT NOW(6), n INT",
+            };
+            database.execute(&format!("CREATE TABLE t ({columns}); CREATE TABLE u ({columns})")).await;
+            // This row of `u` precedes the open transaction, and its table is polled after `t`.
+            database.execute("INSERT INTO u (id) VALUES (100)").await;
+            database.execute("BEGIN; INSERT INTO t (n) VALUES (0)").await;
+            const LATER: &str = "INSERT INTO t (n) VALUES (0)";
+            match &database {
+                Database::Postgres(server) => server.connect().await.batch_execute(LATER).await.unwrap(),
+                Database::MariaDb(server) => {
+                    let mut other = mysql_async::Conn::new(server.connection.opts().clone()).await.unwrap();
+                    let schema = server.url.rsplit('/').next().unwrap().split('?').next().unwrap();
+                    other.query_drop(format!("USE {schema}")).await.unwrap();
+                    other.query_drop(LATER).await.unwrap();
+                }
+                Database::Sqlite(..) => unreachable!(),
+            }
+
+            let mut source = Source::start(&database, &Arc::default(), own).await;
+            assert_eq!(source.ids().await, [100], "{own:?}");
+            database.execute("COMMIT").await;
+            assert_eq!(source.ids().await, [1, 2], "{own:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn columns_have_connects_types() {
     for mut database in Database::each().await {
         let (timestamp, binary, bytes) = match database {
