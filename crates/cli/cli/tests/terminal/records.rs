@@ -131,7 +131,7 @@ async fn control_characters_reach_a_pipe_but_not_a_terminal() {
     assert!(on_terminal(user.command("consume orders --json"), 200).contains(r"\u001b[2J\u202e"));
 
     let export = user.run("groups reset-offsets --all-groups --all-topics --to-latest --export").succeeded().out;
-    assert!(export.starts_with("\"'=a\n"), "{export:?}");
+    assert!(export.starts_with("\"=a\n"), "{export:?}");
     user.write("export", &export);
     assert_eq!(user.run("groups reset-offsets --all-groups --from-file export --export").succeeded().out, export);
 }

@@ -9,8 +9,6 @@ use types::{TopicPartition, validate_topic_name};
 
 use crate::csv::{self, Splitter};
 
-/// A spreadsheet evaluates a cell that starts with one of these characters.
-const FORMULA_STARTS: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
 /// The columns, in the order of a file without a header.
 const COLUMNS: [&str; 4] = ["group", "topic", "partition", "offset"];
 
@@ -98,12 +96,10 @@ fn row(line: usize, fields: &[String], header: Option<&[usize]>) -> Result<Row, 
     let partition = field(2).and_then(number).ok_or("the partition must be a whole number")?;
     let offset =
         field(3).and_then(number).ok_or("the offset must be a whole number, without separators or an exponent")?;
-    // Remove the apostrophe that `line` puts before a group that looks like a formula.
-    let group = field(0).map(|group| group.strip_prefix('\'').filter(|rest| is_formula(rest)).unwrap_or(group));
     let topic = field(1).filter(|topic| validate_topic_name(topic).is_ok());
     let topic = topic.ok_or("the topic must be a name of ASCII letters, digits, '.', '_' and '-'")?;
     let partition = TopicPartition::new(topic, partition);
-    Ok(Row { line, group: group.map(str::to_owned), partition, offset, may_be_split: false })
+    Ok(Row { line, group: field(0).map(str::to_owned), partition, offset, may_be_split: false })
 }
 
 /// Data tools write whole numbers as `5.0`, and spreadsheets with thousands separators. `5.000` and `5,000` are
@@ -167,17 +163,10 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// True if the text needs an apostrophe in front. That includes a formula that has some already, so that the reader
-/// can remove exactly one.
-fn is_formula(text: &str) -> bool {
-    text.trim_start_matches(['\'', ' ']).starts_with(FORMULA_STARTS)
-}
-
-/// A row as a line, without its end. A topic name needs no apostrophe: it cannot contain a function call.
+/// A row as a line, without its end.
 pub fn line(group: Option<&str>, key: &TopicPartition, offset: i64) -> String {
     let row = format!("{},{},{offset}", quoted_if_needed(&key.topic), key.partition);
     match group {
-        Some(group) if is_formula(group) => format!("{},{row}", quoted_if_needed(&format!("'{group}"))),
         Some(group) => format!("{},{row}", quoted_if_needed(group)),
         None => row,
     }
@@ -249,12 +238,12 @@ mod tests {
     }
 
     #[test]
-    fn an_export_holds_no_formula_and_can_be_imported() {
+    fn an_export_has_the_exact_names_and_can_be_imported() {
         let key = TopicPartition::new("a-topic-with-a-long-name-of-many-letters", 3);
+        assert!(line(Some("-x"), &key, 7).starts_with("-x,"));
         let groups = ["billing", "a,b", " \"a\", b ", "two\r\nlines", "=1+1", "@x", "'=x", "'x", "a;=b;c", "a\u{a0}"];
         for group in groups.map(Some).into_iter().chain([None]) {
             let text = line(group, &key, 7);
-            assert!(!text.trim_start_matches('"').starts_with(FORMULA_STARTS), "{text}");
             assert_eq!(read(&text), [(group.map(str::to_owned), key.to_string(), 7)], "{text}");
         }
     }
