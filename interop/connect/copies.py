@@ -26,7 +26,7 @@ NULLS = {"ignore.default.for.nullables": True}
 CONVERTERS: dict[str, Mapping[str, object]] = {
     "org.apache.kafka.connect.json.JsonConverter": {"replace.null.with.default": False},
     "io.confluent.connect.avro.AvroConverter": NULLS,
-    "io.confluent.connect.protobuf.ProtobufConverter": {**NULLS, "optional.for.nullables": True},
+    "io.confluent.connect.protobuf.ProtobufConverter": NULLS,
     "io.confluent.connect.json.JsonSchemaConverter": NULLS,
 }
 MODES: dict[str, Mapping[str, object]] = {
@@ -122,7 +122,7 @@ def copy_equals_source(pipeline: Pipeline, seed: int, converter: str, mode: str,
     pipeline.postgres.sql(work.copy, pipeline.copy)
     pipeline.sql(work.before)
     pipeline.capture({**converters, **MODES[mode], "include.unknown.datatypes": True,
-                      "publish.via.partition.root": True, "skipped.operations": "none",
+                      "event.converting.failure.handling.mode": "warn", "auto.repair": False,
                       "topic.creation.default.partitions": partitions, "topic.creation.default.replication.factor": 1})
     pipeline.sql(work.after)
     # The sink would create a missing topic with one partition.
@@ -178,8 +178,10 @@ def later_tables_stay_writable(pipeline: Pipeline) -> None:
 def harmful_settings_are_rejected(pipeline: Pipeline) -> None:
     autoset = {"replica.identity.autoset.values": "public.t:FULL"}
     table = "CREATE TABLE t (n int PRIMARY KEY, g int GENERATED ALWAYS AS (n) {});"
-    cases = [("CREATE TABLE t (n int PRIMARY KEY); ALTER TABLE t REPLICA IDENTITY NOTHING", {}, "public.t"),
-             ("CREATE TABLE t (n int PRIMARY KEY DEFERRABLE)", {}, "public.t"),
+    # With `auto.repair`, the connector gives such tables a replica identity.
+    manual = {"auto.repair": "false"}
+    cases = [("CREATE TABLE t (n int PRIMARY KEY); ALTER TABLE t REPLICA IDENTITY NOTHING", manual, "public.t"),
+             ("CREATE TABLE t (n int PRIMARY KEY DEFERRABLE)", manual, "public.t"),
              (table.format("VIRTUAL") + "ALTER TABLE t REPLICA IDENTITY FULL", {}, "virtual"),
              (table.format("VIRTUAL"), autoset, "virtual"),
              (table.format("STORED") + "CREATE PUBLICATION other FOR TABLE t", autoset, "publish_generated_columns"),

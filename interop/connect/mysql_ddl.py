@@ -68,12 +68,12 @@ def accepted_ddl(it: Pipeline) -> None:
 
 
 def wider_column(it: Pipeline) -> None:
-    """By default, a migration does not stop the task."""
+    """By default, a migration does not stop the task, and a read follows it."""
     it.sql(f"CREATE TABLE t {COLUMNS}")
     it.stream({"connector.class": it.server.kind})
     it.sql("ALTER TABLE t MODIFY s varchar(20); INSERT INTO t (id) VALUES (1)")
-    it.shows("wider_column.t (DDL)")
-    expect([event["op"] for event in it.events()] == ["c"], str(it.events()))
+    it.shows('"rows_read"')
+    expect("wider_column.t (DDL)" not in str(it.worker.call("GET", "/connectors/wider_column/status")), "it is reported")
 
 
 SCENARIOS: list[Callable[[Pipeline], None]] = [ddl, accepted_ddl, wider_column]

@@ -32,7 +32,7 @@ COLUMNS = {
 VARIANTS = {
     "json": (None, {}),
     "avro": ("avro", {}),
-    "protobuf": ("protobuf", {"value.converter.optional.for.nullables": "true"}),
+    "protobuf": ("protobuf", {}),
     "json_schema": ("json-schema", {"value.converter.object.additional.properties": "false"}),
     "nanos": ("avro", {"time.precision.mode": "nanoseconds", "tombstones.on.delete": "false"}),
     "iso": (None, {"time.precision.mode": "isostring", "value.converter": "json",
@@ -152,7 +152,7 @@ def test_paths_placeholders_and_truncates(sql, worker, postgres, variant):
         ALTER TABLE orders ALTER note SET STORAGE EXTERNAL;
         INSERT INTO orders VALUES (1, 10.50, '{0.10, 0.20}', 'infinity', repeat('x', 9000)),
             (2, 7000.25, '{}', '2026-01-31', 'short'), (3, 0, '{}', '12000-01-01', '')""", database)
-    topic = capture_postgres(sql, worker, postgres, database, variant, {"skipped.operations": "none"})
+    topic = capture_postgres(sql, worker, postgres, database, variant)
     table = f'"{topic}@latest"'
     await_row(sql, topic, 3)
 
@@ -169,9 +169,6 @@ def test_paths_placeholders_and_truncates(sql, worker, postgres, variant):
     assert sql.rows(f"SELECT op, total FROM {table} WHERE id = 1") == [("u", 11)]
     assert "REPLICA IDENTITY FULL" in sql.error(f"SELECT max(length(note)) FROM {table}")
 
-    # A compacted topic rejects a record without a key.
-    subprocess.run([VLTAVA, "configs", "alter", "--topic", topic, "--set", "cleanup.policy=compact", "-b",
-                    sql.node.address], check=True, timeout=TIMEOUT_SECONDS)
     postgres.sql("TRUNCATE orders; INSERT INTO orders VALUES (5)", database)
     await_row(sql, topic, 5)
     done = sql.run(f"SELECT id FROM {table}", "--json")

@@ -1,4 +1,4 @@
-"""Real applications migrate under capture with `auto.repair`, while processes are killed and the connector is stopped.
+"""Real applications migrate under capture with default keys, while processes are killed and the connector is stopped.
 
 The rule: in the end, the lake and the SQL sink have every value of the source, and no condition remains. The test runs
 no remedy.
@@ -187,7 +187,7 @@ def test_copies_equal_their_source_after_real_migrations(kind, folder):
           database.server, Worker(folder, nodes.brokers[0], "workers", QUICK_RECOVERY) as worker,
           Engines(f"http://{address}") as engines):
         lake = Lake(nodes, f"http://{address}", engines)
-        worker.create("shop", database.prepare() | {"auto.repair": "true", "incremental.snapshot.chunk.size": 4})
+        worker.create("shop", database.prepare() | {"incremental.snapshot.chunk.size": 4})
         worker.create("copy", SINK | database.sink)
 
         def details():

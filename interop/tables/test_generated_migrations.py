@@ -1,9 +1,9 @@
-"""Generated migrations run under capture with `auto.repair`, beside writes and kills. Then the topics become compacted,
-a second SQL sink starts, and the Iceberg tables are rebuilt.
+"""Generated migrations run under a capture with default keys, beside writes, kills and a short retention. After the
+topics' compaction, a second SQL sink starts, and the Iceberg tables are rebuilt.
 
 The rule: each copy has the column names, types and values of the copy of a twin, which is a new table with the source's
 final definition and rows, and whose copy has the source's values. It has no further column, and no condition
-remains. The test runs no remedy.
+remains. The current rows of each topic are those of its table. The test runs no remedy.
 """
 
 import datetime
@@ -28,7 +28,7 @@ from connect.servers import Worker
 from harness.cluster import cluster
 from harness.environment import IS_LONG, VLTAVA
 from harness.ports import reserve_address
-from harness.waiting import wait_for
+from harness.waiting import TIMEOUT_SECONDS, wait_for
 from tables.engines import Engines
 from tables.expected import Record
 from tables.grammar import NAMES, TYPES, Table
@@ -38,11 +38,11 @@ from tables.writers import in_node
 
 PARTITIONS = 2
 STEPS = 120 if IS_LONG else 30
-# A compacted topic rejects records without a key. The other keyed topics become compacted after their reads.
-TOPICS = {"topic.creation.default.partitions": PARTITIONS, "topic.creation.default.replication.factor": 1,
-          "topic.creation.groups": "keyed", "topic.creation.keyed.include": r"shop\..*\.t_[a-z].*",
-          "topic.creation.keyed.cleanup.policy": "compact"}
-COMPACTION = ["cleanup.policy=compact", "segment.ms=500", "delete.retention.ms=100", "min.cleanable.dirty.ratio=0"]
+# Seconds stand for the week after which the broker deletes records.
+RETENTION = {"log.retention.ms": 30_000, "log.cleaner.delete.retention.ms": 10_000,
+             "log.retention.check.interval.ms": 500, "log.initial.task.delay.ms": 0}
+# These keys only hasten the compaction. The connector must have turned it on.
+COMPACTION = ["segment.ms=500", "delete.retention.ms=100", "min.cleanable.dirty.ratio=0", "min.compaction.lag.ms=0"]
 KEYLESS = {"topics.regex": r"shop\..*\.log.*", "insert.mode": "insert", "pk.mode": "none", "delete.enabled": "false"}
 
 # The type of each column, and the rows.
@@ -120,13 +120,26 @@ class Copies:
         found, wanted = count(rows, source_types), count(wanted_rows, source_types)
         return found != wanted and (list(source_types), list(wanted - found)[:1], list(found - wanted)[:1])
 
+    def topic_difference(self, table: Table) -> object:
+        def current(name: str, columns: Iterable[str]) -> Counter[str]:
+            query = f'SELECT {", ".join(columns)} FROM "{self.topic(name)}@latest"'
+            done = subprocess.run([VLTAVA, "sql", "--csv", query, "-b", self.lake.nodes.brokers[0].address],
+                                  capture_output=True, text=True, check=False)
+            return Counter(done.stdout.splitlines()[1:] if done.returncode == 0 else [f"{name}: {done.stderr}"])
+
+        types, rows = self.read("app", table.name)
+        pairs = [(current(table.name, ["id", "n"]), Counter(f"{row['id']},{row['n']}" for row in rows)),
+                 (current(table.name, types), current(f"{table.name}_twin", types))]
+        return [(list(wanted - found)[:1], list(found - wanted)[:1]) for found, wanted in pairs if found != wanted]
+
     def await_rows(self, table: str, count: int) -> None:
         wait_for(f"{count} rows of {table}", partial(self.lake.describe, self.topic(table)),
                  until=lambda it: it.get("rows") == count, seconds=300)
 
     def await_equal(self, place: str, tables: list[Table]) -> None:
+        difference = self.topic_difference if place == "topic" else partial(self.difference, place)
         for table in tables:
-            wait_for(f"{table.name} in {place} with SEED={SEED}", partial(self.difference, place, table),
+            wait_for(f"{table.name} in {place} with SEED={SEED}", partial(difference, table),
                      until=lambda it: not it, max_delay=1, seconds=300)
 
     def compact(self, tables: list[Table]) -> None:
@@ -191,6 +204,7 @@ def test_copies_equal_their_twins_after_generated_migrations(kind: str, folder: 
     address = reserve_address()
     settings = in_node(address, folder, {"topics": SINK["topics.regex"]})
     settings |= {"vltava.store.url": (folder / "bucket").as_uri(), "log.cleaner.backoff.ms": 200}
+    settings |= RETENTION | {"num.partitions": PARTITIONS, "auto.create.topics.enable": "true"}
     sink = SINK | database.sink | {"topics.regex": r"shop\..*\.t_.*", "tasks.max": 2}
 
     pairs = pair_tables(kind, chance)
@@ -203,7 +217,14 @@ def test_copies_equal_their_twins_after_generated_migrations(kind: str, folder: 
           Worker(folder, nodes.brokers[0], "workers", QUICK_RECOVERY) as worker,
           Engines(f"http://{address}") as engines):
         copies = Copies(database, Lake(nodes, f"http://{address}", engines))
-        source = database.prepare() | TOPICS | {"auto.repair": "true", "incremental.snapshot.chunk.size": 4}
+        # Small chunks let kills interrupt the reads of small tables.
+        source = database.prepare() | {"incremental.snapshot.chunk.size": 4}
+        # The topic of a table without a key expires, which a killed copy would notice within seconds but not in a week.
+        for name in ("log", "log_twin"):
+            copies.lake.create(copies.topic(name), PARTITIONS, configs=["retention.ms=-1"])
+        expiring = copies.lake.create("expiring", 1, configs=[])
+        copies.lake.producer.produce(expiring.name, b"old")
+        assert copies.lake.producer.flush(TIMEOUT_SECONDS) == 0
         copies.run(["CREATE DATABASE late", *(table.create() for table in every)])
         copies.run(table.insert() for table in every for _ in range(6))
         worker.create("shop", source)
@@ -217,12 +238,14 @@ def test_copies_equal_their_twins_after_generated_migrations(kind: str, folder: 
             copies.run([f"DELETE FROM {table.name}"] * (index % 3 == 1))
             copies.run(table.retype(types, has_values=index % 3 == 0))
         migrate(copies, tables, chance, worker)
+        copies.run([tables[-1].insert(), "UPDATE log SET n = n + 1", "DELETE FROM log WHERE id % 3 = 0"])
 
         # The read of the last table follows all others. Later records replace some of the reads' rows in the topics.
         copies.run(["CREATE TABLE zz (id int PRIMARY KEY)", "INSERT INTO zz VALUES (1)"])
         copies.await_rows("zz", 1)
         copies.run(["TRUNCATE zz"])
-        copies.await_rows("zz", 0)
+        last_read = f'has ended table="{database.schema}.zz"'
+        wait_for("the last read", lambda: last_read in worker.log.read_text(), seconds=300)
         copies.run(f"UPDATE {table.name} SET n = n + 100" for table in keyed[::2])
         copies.run(table.insert() for table in every for _ in range(2))
         for table in every:
@@ -232,11 +255,13 @@ def test_copies_equal_their_twins_after_generated_migrations(kind: str, folder: 
         copies.await_equal("copy", every)
         copies.await_equal("lake", every)
 
+        wait_for("the retention", partial(copies.lake.log, expiring), until=lambda it: not it, max_delay=1)
         copies.compact(keyed)
         worker.create("late", sink | {"connection.url": database.sink["connection.url"].replace("/copy", "/late")})
         for table in keyed:
             flags = ["--undo-edits", "--discard-rows", "--url", copies.lake.url]
             subprocess.run([VLTAVA, "tables", "rebuild", copies.topic(table.name), *flags], check=True)
+        copies.await_equal("topic", keyed)
         copies.await_equal("late", keyed)
         copies.await_equal("lake", keyed)
         wait_for("the end of all conditions", partial(problems, copies.lake, worker), until=lambda it: not it,
