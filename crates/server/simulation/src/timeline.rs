@@ -67,7 +67,9 @@ impl Simulation {
 
     /// A new host, for one process of a node.
     pub fn new_host(&self) -> Host {
-        Host::new(self.clone(), self.hosts.fetch_add(1, Ordering::Relaxed) + 1)
+        let number = self.hosts.fetch_add(1, Ordering::Relaxed) + 1;
+        // A node on that host would introduce itself as a client.
+        Host::new(self.clone(), number + i32::from(number >= crate::FOREIGN_HOST))
     }
 
     pub(crate) fn has_panicked(&self) -> bool {
