@@ -69,7 +69,20 @@ pub(super) async fn retain(remote: &Arc<Remote>, partition: &Arc<Partition>) -> 
     let removable = Removable { rules, truncations, chain, offsets: start..end, reason: Reason::Expired };
     // Nothing is deleted unless the store has all the chosen segments.
     check(remote, partition, &removable).await.1?;
-    delete(remote, partition, removable).await
+    let deleted = delete(remote, partition, removable).await;
+    record_segments(remote, partition).await?;
+    deleted
+}
+
+/// Lists the log's remaining segments, so that a restart detects removed files. The list can be larger than a segment,
+/// so it follows a whole series of deletions.
+pub(super) async fn record_segments(remote: &Arc<Remote>, partition: &Arc<Partition>) -> Result<(), RemoteError> {
+    let partition = partition.clone();
+    let record = move || {
+        partition.log().record_end();
+        Ok(())
+    };
+    remote.blocking(record).await
 }
 
 /// Local segments that a chain covers, with the state in which they were chosen.
@@ -129,7 +142,7 @@ pub(super) async fn check(
 }
 
 /// Deletes the first few of the segments, which have passed the [`check`]. Returns false if the log has changed
-/// meanwhile.
+/// meanwhile. The caller ends with [`record_segments`].
 pub(super) async fn delete(
     remote: &Arc<Remote>,
     partition: &Arc<Partition>,
@@ -151,9 +164,7 @@ pub(super) async fn delete(
             partition.log().delete_local_before(offsets.end, truncations)
         };
 
-        // Update the list of the log's segments with which a restart detects removed files. Parked fetches may
-        // have to read from the store now.
-        partition.log().record_end();
+        // Parked fetches may have to read from the store now.
         partition.waiters().wake();
         let Some(removal) = removal? else { return Ok(false) };
         match reason {

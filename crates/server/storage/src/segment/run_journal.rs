@@ -11,8 +11,9 @@ use types::{Offset, TopicPartition};
 
 use crate::format::offset_checkpoint::Offsets;
 
-/// The file is rewritten when this many bytes have been appended.
-const MAX_APPENDED_BYTES: u64 = 1 << 20;
+/// The file is rewritten once it has doubled, and has grown by at least this much. Each removal of a segment appends
+/// the log's whole list, so a larger allowance would take back the space that eviction frees on a small disk.
+const MIN_APPENDED_BYTES: u64 = 64 << 10;
 
 /// Appends to the file, if the directory has one. A file that cannot be written is removed, so the next start does not
 /// trust the logs.
@@ -51,7 +52,7 @@ impl RunJournal {
             let mut open = self.open.lock();
             let content = content();
             let length = content.len() as u64;
-            let max_length = content.len() as u64 + MAX_APPENDED_BYTES;
+            let max_length = length + length.max(MIN_APPENDED_BYTES);
             let file = disk.write_replacing(&path, content.as_bytes()).and_then(|()| disk.open(&path, Open::ReadWrite));
             file.map(|file| *open = Some(OpenJournal { disk: disk.clone(), path, file, length, max_length }))
         };

@@ -161,15 +161,17 @@ impl Candidate {
     /// The second value is the error that has stopped it, if any.
     async fn evict(&self, remote: &Arc<Remote>) -> (u64, Result<(), RemoteError>) {
         // `check` returns the offset up to which the store has the segments' objects, and the error at that offset.
-        let (stored_end, checked) = local::check(remote, &self.partition, &self.removable).await;
+        let (stored_end, mut result) = local::check(remote, &self.partition, &self.removable).await;
         let mut removed_bytes = 0;
         for &(end, size) in self.chosen.iter().take_while(|(end, _)| *end <= stored_end) {
             if let Err(error) = self.delete_before(remote, end).await {
-                return (removed_bytes, Err(error));
+                result = Err(error);
+                break;
             }
             removed_bytes += size;
         }
-        (removed_bytes, checked)
+        let recorded = local::record_segments(remote, &self.partition).await;
+        (removed_bytes, result.and(recorded))
     }
 
     /// Deletes the local segments before `end`. It loops, because one call of `local::delete` deletes only a few
