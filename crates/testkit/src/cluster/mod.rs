@@ -91,12 +91,23 @@ impl TestCluster {
 
     /// Gives a stopped node an empty disk, formatted for this cluster id.
     pub fn replace_disk(&mut self, id: NodeId, cluster_id: &str) {
+        // A replaced disk has a new directory id, which makes the node another replica.
+        let is_initial_voter = self.voters.contains_key(&id) && !self.node(id).is_formatted();
+        self.format_disk(id, cluster_id, is_initial_voter);
+    }
+
+    /// Gives a stopped voter an empty disk, formatted with the command of the cluster's first start.
+    pub fn replace_disk_as_initial_voter(&mut self, id: NodeId) {
+        let is_initial_voter = true;
+        self.format_disk(id, &self.cluster_id.clone(), is_initial_voter);
+    }
+
+    fn format_disk(&mut self, id: NodeId, cluster_id: &str, is_initial_voter: bool) {
         let mut format = Format { cluster_id: cluster_id.to_owned(), ..Format::default() };
         if self.options.quorum == Quorum::Dynamic {
             let entry =
                 |(id, directory): (&NodeId, &Uuid)| format!("{id}@{}:{directory}", self.controller_address(*id));
-            // A replaced disk has a new directory id, which makes the node another replica.
-            match self.voters.contains_key(&id) && !self.node(id).is_formatted() {
+            match is_initial_voter {
                 true if self.voters.len() == 1 => format.standalone = true,
                 true => format.initial_controllers = Some(self.voters.iter().map(entry).collect::<Vec<_>>().join(",")),
                 false => format.no_initial_controllers = true,

@@ -181,6 +181,35 @@ async fn stored_removal_is_undone_and_an_address_needs_the_right_node() {
     assert_works(&cluster, &CONTROLLERS, &["orders".to_owned()]).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn controllers_that_were_formatted_as_initial_voters_begin_no_empty_cluster() {
+    testkit::simulate();
+    let mut cluster = quiet(separate(3, 1)).dynamic().start().await;
+    create(&cluster, "orders", &[1], &[]).await;
+    cluster.stop(1).await;
+    for id in CONTROLLERS {
+        cluster.kill(id).await;
+        cluster.replace_disk_as_initial_voter(id);
+    }
+    cluster.begin_start(102);
+    cluster.begin_start(103);
+    let options = RepairOptions { copies: vec![copy_log(&cluster, 1, 101)], ..RepairOptions::default() };
+
+    for _ in [102, 103] {
+        let error = repair(&cluster, 101, options.clone()).await.unwrap_err();
+        let RepairError::FormattedAgain(id) = error else { panic!("{error}") };
+        assert!(error.to_string().contains("`--no-initial-controllers`"), "{error}");
+        cluster.kill(id).await;
+        lose_disk(&mut cluster, id);
+        cluster.begin_start(id);
+    }
+    repair(&cluster, 101, options).await.unwrap();
+    cluster.begin_start(101);
+    cluster.begin_start(1);
+    finish_starts(&mut cluster, &[101, 102, 103, 1]).await;
+    assert_works(&cluster, &CONTROLLERS, &["orders".to_owned()]).await;
+}
+
 /// Causes an outage that the seed chooses, and repairs it, beginning on any controller. Returns the plan, unless
 /// the quorum has needed none.
 async fn repair_outage(seed: u64) -> Option<RepairPlan> {

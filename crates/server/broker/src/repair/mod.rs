@@ -85,10 +85,10 @@ pub enum RepairError {
     /// No log has all committed records.
     #[error("{0}: move the wrong one away as docs/reference/node-failures.md describes, and repeat the repair")]
     Unrelated(#[from] UnrelatedLogs),
-    /// A controller was formatted with its initial directory id, and will take a new one when it hears of any record.
+    /// A controller was formatted with its initial directory id. With others like it, it would begin an empty cluster.
     #[error(
-        "controller {0} was formatted as an initial voter, and has not learned yet that the cluster exists: start this \
-         node beside it for ten seconds, stop this node, and repeat the repair"
+        "controller {0} was formatted as an initial voter, and has no metadata: stop it, empty its metadata \
+         directory, format it with `--no-initial-controllers`, start it, and repeat the repair"
     )]
     FormattedAgain(NodeId),
     /// All logs are empty.
