@@ -131,7 +131,7 @@ impl Process {
                 .await;
 
             // After a kill, the first consumers would otherwise find a log that ends before its acknowledged records.
-            pending_fsyncs::wait_for(&node.broker().partitions.all(), pending_fsyncs::STARTUP_TIMEOUT).await;
+            pending_fsyncs::wait_at_startup(&node.broker().partitions.all()).await;
 
             // The periodic survey of the disks has not run yet. But a client may already plan replica moves, for which
             // it must know which log directories share a file system.

@@ -100,8 +100,9 @@ impl Partition {
         LINE.log_up_to(1, now, |left_out| {
             tracing::warn!(
                 partition = %self, follower = absent.node, left_out,
-                "rejecting writes: this broker hears neither from the controller nor from a follower that may lead by \
-                 now. A long pause of this process causes this for a moment; if it lasts, check the network and the other nodes"
+                "rejecting writes: this broker has no current metadata, and does not hear from a follower that may lead \
+                 by now. A long pause of this process causes this for a moment; if it lasts, check this node's disks, \
+                 the network and the other nodes"
             );
         });
         false
