@@ -4,14 +4,15 @@ use std::collections::HashSet;
 use std::fmt::Write;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use metadata::controller::Completeness;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 use types::NodeId;
 
-use super::Bounds;
 use super::controller::{Graph, Request};
 use super::world::{Step, World};
+use super::{Bounds, Budget};
 
 /// A fair run that has not come to rest after this many steps is taken for a livelock.
 const MAX_FAIR_STEPS: usize = 200;
@@ -22,6 +23,8 @@ pub fn check(bounds: Bounds) {
     // Depth-first search needs less memory, and breadth-first search finds a shorter run.
     let search = builder().spawn_dfs().join();
     if search.discoveries().is_empty() {
+        // A step that changes nothing vanishes, so a controller that rejected every move would pass.
+        assert!(search.model().has_spent_budget.load(Ordering::Relaxed), "no run has all events of {bounds:?}");
         return println!("{} states", search.unique_state_count());
     }
 
@@ -42,6 +45,7 @@ struct Replication {
     first: World,
     /// The fingerprints of the states whose fair runs are known to end well.
     recovering: Mutex<HashSet<u64>>,
+    has_spent_budget: AtomicBool,
 }
 
 impl Model for Replication {
@@ -58,7 +62,9 @@ impl Model for Replication {
     }
 
     fn next_state(&self, world: &World, step: Step) -> Option<World> {
-        world.after(&self.graph, step)
+        let next = world.after(&self.graph, step)?;
+        self.has_spent_budget.fetch_or(next.budget == Budget::default(), Ordering::Relaxed);
+        Some(next)
     }
 
     fn properties(&self) -> Vec<Property<Replication>> {
@@ -97,7 +103,8 @@ fn has_monotonic_high_watermark(world: &World) -> bool {
 impl Replication {
     fn new(bounds: Bounds) -> Replication {
         let (graph, controller) = Graph::new(&bounds);
-        Replication { bounds, graph, first: World::new(controller, bounds.budget), recovering: Mutex::default() }
+        let first = World::new(controller, bounds.budget);
+        Replication { bounds, graph, first, recovering: Mutex::default(), has_spent_budget: AtomicBool::new(false) }
     }
 
     /// Starts all brokers, and lets them run without faults until nothing changes.

@@ -1,4 +1,4 @@
-//! One generator for all faults of the quorum. Each kind has its own switch, so every combination occurs.
+//! One generator for all faults of the quorum. Each kind has its own switch, so that the kinds meet.
 //!
 //! A run has three parts. First the faults happen, under the checker. Then they freeze, and a healthy majority must
 //! commit although the other nodes stay as they are. Last, all nodes run with correct files, and must end with the same
