@@ -25,6 +25,8 @@ const RECORD_BYTES: usize = 256;
 const MAX_HEADERS: usize = 1000;
 /// How long a broker may take to learn of new partitions.
 const METADATA_LAG: Duration = Duration::from_millis(500);
+/// How often a slow delivery checks whether the brokers still accept the credentials.
+const LOGIN_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A record whose key and value are in a buffer.
 #[derive(Default)]
@@ -212,7 +214,11 @@ impl InFlight {
     /// Waits for the next result. `None` after the last.
     async fn next(&mut self) -> Option<Result<RecordMetadata>> {
         let result = match self.results.front_mut()? {
-            Ok(delivery) => delivery.await.map_err(|cause| self.failed(&cause)),
+            Ok(delivery) => tokio::select! {
+                biased;
+                result = delivery => result.map_err(|cause| self.failed(&cause)),
+                error = rejected_login(&self.clients, self.failure.as_ref()) => Err(self.failure.insert(error).clone()),
+            },
             Err(error) => Err(error.clone()),
         };
         self.results.pop_front();
@@ -221,6 +227,23 @@ impl InFlight {
             Err(_) => self.monitor.counters.failed.add(1),
         }
         Some(result)
+    }
+}
+
+/// Completes when a broker rejects the credentials, as after their user was deleted. A producer would retry its batches
+/// until `delivery.timeout.ms`. `known` is an error of the request's earlier records.
+async fn rejected_login(clients: &Clients, known: Option<&Error>) -> Error {
+    if let Some(error) = known.filter(|error| error.is(Code::Unauthenticated)) {
+        return error.clone();
+    }
+    loop {
+        tokio::time::sleep(LOGIN_CHECK_INTERVAL).await;
+        let include_fenced = false;
+        let error = Box::pin(clients.admin.describe_cluster(include_fenced)).await.err().map(Error::from);
+        if let Some(error) = error.filter(|error| error.is(Code::Unauthenticated)) {
+            clients.is_broken.store(true, Ordering::Relaxed);
+            return error;
+        }
     }
 }
 
