@@ -10,17 +10,19 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileTypeExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
+use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use terminal::stop::Stop;
+use types::Backoff;
 
-/// No event reports that a pipe has become empty, so it is polled. The pause doubles up to this length.
-const MAX_PAUSE_NS: i64 = 10_000_000;
+/// No event reports that a pipe has become empty, so it is polled.
+const PAUSES: Backoff = Backoff::new(Duration::from_micros(10), Duration::from_millis(10));
 /// A reader that is waiting takes a record sooner than the shortest sleep ends, so the first checks only yield.
 const CHECKS_WITHOUT_PAUSE: u32 = 100;
 /// After a stop signal, the reader has this long to take the record that is already in the pipe.
-const STOP_GRACE_NS: i64 = 1_000_000_000;
-const WARN_AFTER_NS: i64 = 10_000_000_000;
+const STOP_GRACE: Duration = Duration::from_secs(1);
+const NOTE_AFTER: Duration = Duration::from_secs(10);
 
 /// When a record in a pipe counts as delivered. A file or a terminal has it once it is written.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -103,7 +105,7 @@ pub(super) fn write_all(output: &mut impl Write, bytes: &[u8]) -> io::Result<boo
 
 /// Waits until the reader has taken all bytes. Returns false if it closes the pipe before, or is too slow for a stop.
 fn await_empty(pipe: &File, is_stopping: &AtomicBool) -> io::Result<bool> {
-    static WARNED: Once = Once::new();
+    static NOTED: Once = Once::new();
     let is_empty = || Ok::<_, io::Error>(rustix::io::ioctl_fionread(pipe)? == 0);
     for _ in 0..CHECKS_WITHOUT_PAUSE {
         if is_empty()? {
@@ -112,21 +114,26 @@ fn await_empty(pipe: &File, is_stopping: &AtomicBool) -> io::Result<bool> {
         std::thread::yield_now();
     }
 
-    let mut pause_ns = 10_000;
-    let mut waited_ns = 0;
-    let mut stopping_ns = 0;
+    let mut pauses = 0;
+    let mut waited = Duration::ZERO;
+    let mut waited_since_stop = Duration::ZERO;
     while !is_empty()? {
+        pauses += 1;
+        let pause = PAUSES.exact_delay(pauses);
+        let timeout = Timespec::try_from(pause).map_err(io::Error::other)?;
         // Without any requested event, the poll ends early only if the pipe has no reader.
-        let mut closed = [PollFd::new(pipe, PollFlags::empty())];
-        let timeout = Timespec { tv_sec: 0, tv_nsec: pause_ns as _ };
-        if rustix::io::retry_on_intr(|| poll(&mut closed, Some(&timeout)))? > 0 || stopping_ns >= STOP_GRACE_NS {
+        let mut events = [PollFd::new(pipe, PollFlags::empty())];
+        let is_closed = rustix::io::retry_on_intr(|| poll(&mut events, Some(&timeout)))? > 0;
+        if is_closed || waited_since_stop >= STOP_GRACE {
             return is_empty();
         }
-        waited_ns += pause_ns;
-        stopping_ns += if is_stopping.load(Ordering::Relaxed) { pause_ns } else { 0 };
-        pause_ns = MAX_PAUSE_NS.min(2 * pause_ns);
-        if waited_ns >= WARN_AFTER_NS {
-            WARNED.call_once(|| {
+
+        waited += pause;
+        if is_stopping.load(Ordering::Relaxed) {
+            waited_since_stop += pause;
+        }
+        if waited >= NOTE_AFTER {
+            NOTED.call_once(|| {
                 terminal::note("waiting for standard output to be read; unread records are not committed")
             });
         }
