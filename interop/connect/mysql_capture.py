@@ -31,8 +31,9 @@ def shop(it: Pipeline) -> None:
     it.stream({"database.port": it.server.port})
     it.sql("INSERT INTO orders VALUES (2)")
     it.snapshot(*manual("sh").split()[4:]).check_returncode()
-    markers = [event["source"]["snapshot"] for event in it.events("orders")]
-    expect(markers == ["last", "false", "incremental", "incremental"], str(markers))
+    *events, end = it.events("orders")
+    markers = [*(event["source"]["snapshot"] for event in events), end]
+    expect(markers == ["last", "false", "incremental", "incremental", "__vltava.read"], str(markers))
 
 
 def types(it: Pipeline) -> None:

@@ -73,7 +73,10 @@ def wider_column(it: Pipeline) -> None:
     it.stream({"connector.class": it.server.kind})
     it.sql("ALTER TABLE t MODIFY s varchar(20); INSERT INTO t (id) VALUES (1)")
     it.shows('"rows_read"')
-    expect("wider_column.t (DDL)" not in str(it.worker.call("GET", "/connectors/wider_column/status")), "it is reported")
+    status = str(it.worker.call("GET", "/connectors/wider_column/status"))
+    expect("wider_column.t (DDL)" not in status, status)
+    operations = [event["op"] for event in it.events() if isinstance(event, dict)]
+    expect(operations == ["c", "r"], str(operations))
 
 
 SCENARIOS: list[Callable[[Pipeline], None]] = [ddl, accepted_ddl, wider_column]
