@@ -33,8 +33,8 @@ spec:
   topologySpreadConstraints:
     - maxSkew: 1
       topologyKey: kubernetes.io/hostname
-      {{- /* Racks already keep the replicas apart, and two strict rules conflict in a rack with few hosts. */}}
-      whenUnsatisfiable: {{ ternary "ScheduleAnyway" "DoNotSchedule" $.Values.rack.enabled }}
+      {{- /* Racks or the user's affinity already place the pods, and two strict rules can leave a pod without a host. */}}
+      whenUnsatisfiable: {{ if or $.Values.rack.enabled $.Values.affinity }}ScheduleAnyway{{ else }}DoNotSchedule{{ end }}
       nodeTaintsPolicy: Honor
       labelSelector: {matchLabels: {{ toJson $selector }}}
     {{- if $.Values.rack.enabled }}
