@@ -44,7 +44,8 @@ storageClass: ""
 # Keys of server.properties for all nodes, such as `log.retention.hours: 72`.
 config: {}
 
-# The object store of tiered and diskless topics, and of the backup.
+# The object store of tiered and diskless topics, and of the backup. The backup has the records of all topics, unless
+# `config` has `vltava.backup.all.topics: false`.
 store:
   # s3://bucket/prefix, gs://bucket/prefix or az://container/prefix. Do not change it while topics use it.
   url: ""
@@ -270,6 +271,6 @@ podSecurityContext:
   seccompProfile: {type: RuntimeDefault}
 nodeSelector: {}
 tolerations: []
-# Without racks, two brokers share a Kubernetes node only if each node that these three values allow has a broker.
+# Without it and without racks, two brokers share a Kubernetes node only if every eligible node has a broker.
 affinity: {}
 terminationGracePeriodSeconds: 90

@@ -65,6 +65,12 @@ min.insync.replicas: {{ $inSync }}
 transaction.state.log.min.isr: {{ $inSync }}
 share.coordinator.state.topic.replication.factor: {{ $replicas }}
 share.coordinator.state.topic.min.isr: {{ $inSync }}
+{{- $config := .Values.config | default dict }}
+{{- $hasStore := or (.Values.store).url (get $config "vltava.store.url") }}
+{{- /* Without this key, a restore returns ordinary topics empty. A node without a backup rejects it. */}}
+{{- if and $hasStore (ne (get $config "vltava.backup.enable" | toString | lower) "false") }}
+vltava.backup.all.topics: true
+{{- end }}
 {{- if .Values.auth.enabled }}
 sasl.enabled.mechanisms: SCRAM-SHA-512
 super.users: User:admin
