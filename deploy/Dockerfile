@@ -1,7 +1,7 @@
 # An image that replaces apache/kafka: the same variables, paths and user id. See docs/how-to/containers.md.
 #
 #   docker build -f deploy/Dockerfile --build-arg VLTAVA_COMMIT="$(git rev-parse --short=8 HEAD)" -t vltava:0.3.0 .
-#   docker run -p 9092:9092 -p 9644:9644 -v vltava-data:/var/lib/kafka/data vltava:0.3.0
+#   docker run -p 127.0.0.1:9092:9092 -p 127.0.0.1:9644:9644 -v vltava-data:/var/lib/kafka/data vltava:0.3.0
 #
 # deploy/release/build replaces the stage `build` with the release's binary.
 FROM docker.io/library/rust:1.95-bookworm AS build

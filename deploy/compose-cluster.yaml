@@ -3,6 +3,7 @@
 #   docker compose -f deploy/compose-cluster.yaml up --wait
 #
 # Clients on this machine use localhost:9092, localhost:9192 and localhost:9292. Other containers use vltava-1:29092.
+# The nodes have no authentication, so the ports are published only on the loopback address.
 services:
   vltava-1:
     build:
@@ -23,7 +24,7 @@ services:
       KAFKA_VLTAVA_QUORUM_UNANIMOUS_BOOTSTRAP: "true"
     read_only: true
     ports:
-      - "9092:9092"
+      - "127.0.0.1:9092:9092"
     volumes:
       - data-1:/var/lib/kafka/data
     stop_grace_period: 1m
@@ -47,7 +48,7 @@ services:
       KAFKA_VLTAVA_QUORUM_UNANIMOUS_BOOTSTRAP: "true"
     read_only: true
     ports:
-      - "9192:9092"
+      - "127.0.0.1:9192:9092"
     volumes:
       - data-2:/var/lib/kafka/data
     stop_grace_period: 1m
@@ -71,7 +72,7 @@ services:
       KAFKA_VLTAVA_QUORUM_UNANIMOUS_BOOTSTRAP: "true"
     read_only: true
     ports:
-      - "9292:9092"
+      - "127.0.0.1:9292:9092"
     volumes:
       - data-3:/var/lib/kafka/data
     stop_grace_period: 1m

@@ -3,6 +3,7 @@
 #   docker compose -f deploy/compose.yaml up
 #
 # Clients on this machine use localhost:9092, other containers vltava:29092.
+# Nothing here has authentication, so the ports are published only on the loopback address.
 services:
   vltava:
     build:
@@ -18,8 +19,8 @@ services:
       KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS: "0"
     read_only: true
     ports:
-      - "9092:9092"
-      - "9644:9644"
+      - "127.0.0.1:9092:9092"
+      - "127.0.0.1:9644:9644"
     volumes:
       - data:/var/lib/kafka/data
     stop_grace_period: 1m
@@ -30,7 +31,7 @@ services:
       - source: prometheus
         target: /etc/prometheus/prometheus.yml
     ports:
-      - "9090:9090"
+      - "127.0.0.1:9090:9090"
   grafana:
     image: grafana/grafana:12.1.0
     environment:
@@ -44,7 +45,7 @@ services:
     volumes:
       - ./grafana-dashboard.json:/var/lib/grafana/dashboards/vltava.json:ro
     ports:
-      - "3000:3000"
+      - "127.0.0.1:3000:3000"
 configs:
   prometheus:
     content: |
