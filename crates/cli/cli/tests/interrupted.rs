@@ -155,6 +155,19 @@ async fn records_that_a_closed_pipe_did_not_take_are_not_committed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn kafkas_consumer_fills_a_pipe_that_is_read_only_after_its_end() {
+    let (broker, mut client) = broker().await;
+    write(&mut client, &["a", "b", "c"]).await;
+    // This creates the group, so that it can be described.
+    assert_eq!(run(&broker, &["consume", "orders", "--group", "audit", "--count", "1"]), "a\n");
+    let words = ["kafka-console-consumer", "--topic", "orders", "--group", "audit"];
+    let child = command(&broker, &words).stdout(Stdio::piped()).spawn().expect("it runs");
+    eventually_eq("all are written", async || committed(&broker, "audit"), Some(3)).await;
+    assert!(testkit::send_signal("-TERM", child.id()));
+    assert_eq!(child.wait_with_output().expect("it ends").stdout, b"b\nc\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn closed_standard_output_is_no_failure() {
     let (broker, mut client) = broker().await;
     write(&mut client, &["a"]).await;

@@ -117,19 +117,74 @@ async fn a_group_commits_nothing_for_a_reader_that_has_left() {
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_commits_exactly_the_records_that_the_reader_of_a_pipe_has_taken() {
-    use std::io::BufRead;
+    use std::io::{BufRead, Read};
+    use std::os::fd::OwnedFd;
 
     let user = User::with_orders(&[]).await;
     user.run("configs alter --group workers --set share.auto.offset.reset=earliest").succeeded();
     user.write("numbers", (0..100).map(|number| format!("{number}\n")).collect::<String>());
     user.run("produce orders numbers -p 0").succeeded();
-    for group in ["--group billing", "--group workers --share"] {
-        let (reader, writer) = std::io::pipe().unwrap();
+    for group in ["--group billing", "--group workers --share", "--group socket"] {
+        let (reader, writer): (OwnedFd, OwnedFd) = if group.ends_with("socket") {
+            std::os::unix::net::UnixStream::pair().map(|(reader, writer)| (reader.into(), writer.into())).unwrap()
+        } else {
+            std::io::pipe().map(|(reader, writer)| (reader.into(), writer.into())).unwrap()
+        };
         let mut child = user.command(&format!("consume orders {group} --count 100")).stdout(writer).spawn().unwrap();
         // Like `head`, this reader discards what it has read ahead.
-        assert_eq!(std::io::BufReader::new(reader).lines().take(23).count(), 23);
+        let mut reader = std::io::BufReader::new(std::fs::File::from(reader));
+        assert_eq!(reader.by_ref().lines().take(23).count(), 23);
+        // It leaves in the middle of the next record.
+        reader.get_mut().read_exact(&mut [0]).unwrap();
+        drop(reader);
         assert!(child.wait().unwrap().success());
         assert_eq!(user.run(&format!("consume orders {group} --count 1")).succeeded().out, "23\n", "{group}");
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reader_that_outlasts_the_poll_interval_or_the_lock_gets_each_record_once() {
+    use std::io::{BufRead, BufReader};
+    use std::process::Stdio;
+
+    let user = User::with_orders(&[("group.share.min.record.lock.duration.ms", "1000")]).await;
+    let timeout_ms = 4000 + testkit::stall_allowance_ms();
+    let lock = format!("--set share.record.lock.duration.ms={timeout_ms}");
+    user.run(&format!("configs alter --group workers --set share.auto.offset.reset=earliest {lock}")).succeeded();
+    for (partition, numbers) in [0..10, 10..20].into_iter().enumerate() {
+        user.write("numbers", numbers.map(|number| format!("{number}\n")).collect::<String>());
+        user.run(&format!("produce orders numbers -p {partition}")).succeeded();
+    }
+
+    let groups = [format!("billing --set max.poll.interval.ms={timeout_ms}"), "workers --share".to_owned()];
+    let mut readers = groups.map(|group| {
+        let mut command = user.command(&format!("consume orders --group {group}"));
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
+        let first = Vec::from_iter(lines.by_ref().take(3));
+        (child, first.into_iter().chain(lines))
+    });
+    tokio::time::sleep(std::time::Duration::from_millis(timeout_ms + 1000)).await;
+    for (child, lines) in &mut readers {
+        let mut numbers = Vec::from_iter(lines.map(|line| line.parse::<i32>().unwrap()));
+        numbers.sort_unstable();
+        assert_eq!(numbers, Vec::from_iter(0..20));
+        assert!(child.wait().unwrap().success());
+        let errors = std::io::read_to_string(child.stderr.take().unwrap()).unwrap();
+        assert!(!errors.contains("warning"), "{errors}");
+    }
+    assert_eq!(user.run("consume orders --group billing").succeeded().out, "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_state_of_a_captured_table_with_a_truncate_or_a_new_read_is_left_to_sql() {
+    let user = User::with_orders(&[]).await;
+    for (partition, header) in ["__vltava.filler.key", "__vltava.read.end"].into_iter().enumerate() {
+        let marker = format!(r#"{{"key":"marker","value":"x","headers":{{"{header}":"true"}}}}"#);
+        user.write("records", [r#"{"key":"1","value":"row"}"#, &marker].join("\n"));
+        user.run(&format!("produce orders records --json-lines -p {partition}")).succeeded();
+        assert_eq!(user.run(&format!("consume orders --current -p {partition}")).failed_with("orders@latest").out, "");
     }
 }
 

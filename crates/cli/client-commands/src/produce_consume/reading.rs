@@ -7,6 +7,8 @@
 //! **Only delivered records are committed**, also after a closed pipe, Ctrl-C or an unprintable record. At the end, a
 //! partition without records gets a commit of its start position, so that the next run does not miss the records that
 //! arrive in between.
+//!
+//! A slow reader of a pipe gets only a part of a poll. The consumer seeks back to the rest, so that it polls in time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,12 +23,22 @@ use tokio::time::Instant;
 use types::TopicPartition;
 use vltava_client::{CommitError, CommittedOffset, Consumer, ConsumerRecord};
 
-use super::delivery::{self, Batch, Delivery};
+use super::delivery::{self, Batch, Delivered, Delivery};
 
 /// How long one poll waits.
 pub(super) const POLL: Duration = Duration::from_millis(200);
 /// A member that has no partitions for this long assumes that the other members have them all.
 const WITHOUT_PARTITIONS: Duration = Duration::from_secs(10);
+/// After this time, a slow reader gets no further record of a poll, because a rebalance waits for the next poll.
+const MAX_DELIVERY_TIME: Duration = Duration::from_secs(5);
+
+/// How a member of a group commits.
+#[derive(Clone, Copy)]
+pub(super) struct Commits {
+    pub(super) delivery: Delivery,
+    /// The consumer's `max.poll.interval.ms`.
+    pub(super) max_poll_interval: Duration,
+}
 
 /// Where reading ends.
 #[derive(Clone, Debug, Default)]
@@ -63,10 +75,10 @@ pub async fn run(
     commits: bool,
     mut print: impl AsyncFnMut(&ConsumerRecord, &mut Vec<u8>) -> Result<(), Failure>,
 ) -> Result<Outcome, Failure> {
-    // A program may read the output of Kafka's tool only after the tool has ended by itself.
-    let delivery = if ends.count.is_some() || ends.idle.is_some() { Delivery::Written } else { Delivery::Read };
+    // A program may read the output of Kafka's tool only after the tool has ended, so the tool never waits for a reader.
+    let commits = commits.then_some(Commits { delivery: Delivery::Written, max_poll_interval: Duration::MAX });
     let print = async |record: &ConsumerRecord, output: &mut Vec<u8>| print(record, output).await.map(|()| true);
-    run_selected(consumer, ends, commits.then_some(delivery), print).await
+    run_selected(consumer, ends, commits, print).await
 }
 
 /// Like [`run`]. `print` returns false for a record that it leaves out, which does not count.
@@ -74,7 +86,7 @@ pub async fn run(
 pub(super) async fn run_selected(
     mut consumer: Consumer,
     mut ends: Ends,
-    commits: Option<Delivery>,
+    commits: Option<Commits>,
     mut print: impl AsyncFnMut(&ConsumerRecord, &mut Vec<u8>) -> Result<bool, Failure>,
 ) -> Result<Outcome, Failure> {
     let mut silence = Silence::default();
@@ -147,49 +159,22 @@ pub(super) async fn run_selected(
             }
         }
 
-        let delivered = match batch.deliver(commits.unwrap_or(Delivery::Written), &mut stop).await {
+        let polled = Polled { records: records.iter().as_slice(), printed: &printed };
+        let delivered = match polled.deliver(batch, &mut consumer, commits, &mut uncommitted, &mut stop).await {
             Ok(delivered) => delivered,
-            Err(error) => break Err(error.into()),
+            Err(failure) => break Err(failure),
         };
         outcome.printed += delivered.count as u64;
         outcome.unread = delivered.has_reader_left;
-        outcome.is_interrupted |= delivered.count < printed.len() && stop.asked().now_or_never().is_some();
+        if delivered.count < printed.len() {
+            outcome.is_interrupted |= stop.asked().now_or_never().is_some();
+            // The reader has not come to an unprintable record yet. A later poll returns that record again.
+            result = Ok(());
+        }
         if delivered.count > 0 {
             last_printed_at = Instant::now();
-        } else if outcome.unread {
-            break Ok(());
-        }
-
-        for record in &printed[..delivered.count] {
-            // The epoch lets the next consumer detect a truncated log or a deposed leader.
-            let next = CommittedOffset { leader_epoch: record.leader_epoch, ..CommittedOffset::new(record.offset + 1) };
-            uncommitted.insert(record.partition.clone(), next);
         }
         let assigned = consumer.assignment();
-        // A partition that a rebalance has moved is no longer this member's to commit.
-        uncommitted.retain(|partition, _| assigned.contains(partition));
-        if commits.is_some() && !uncommitted.is_empty() {
-            match stop.finish(consumer.commit_offsets(uncommitted.clone())).await {
-                Some(Ok(())) => uncommitted.clear(),
-                // Do not retry, because that could undo what another member has committed since.
-                Some(Err(CommitError::Fenced(_))) => {
-                    terminal::warn(
-                        "this consumer is no longer a member of the group: the last printed records will be read \
-                         again",
-                    );
-                    uncommitted.clear();
-                }
-                // The next poll shows which partitions this member keeps, and those are committed then. Other members
-                // print the rest again.
-                Some(Err(CommitError::Rebalancing)) => {}
-                Some(Err(error)) => break Err(error.into()),
-                None => {
-                    break Err(Failure::new(
-                        "the offsets of the last printed records were not committed: the cluster did not respond",
-                    ));
-                }
-            }
-        }
 
         // The records before a failed one are written and committed by now.
         if result.is_err() || outcome.unread || outcome.is_interrupted {
@@ -227,6 +212,110 @@ pub(super) async fn run_selected(
     // A stop signal may cut the last commit and the close short, which is not reported as a failure.
     let ended = stop.finish(ended).await.unwrap_or(Ok(()));
     result.and(ended).map(|()| outcome)
+}
+
+/// The records of one poll.
+struct Polled<'a> {
+    records: &'a [ConsumerRecord],
+    printed: &'a [&'a ConsumerRecord],
+}
+
+impl Polled<'_> {
+    /// Writes the printed records, and commits them as they are delivered. The next poll returns the others again.
+    async fn deliver(
+        &self,
+        batch: Batch,
+        consumer: &mut Consumer,
+        commits: Option<Commits>,
+        uncommitted: &mut BTreeMap<TopicPartition, CommittedOffset>,
+        stop: &mut Stop,
+    ) -> Result<Delivered, Failure> {
+        let Some(Commits { delivery, max_poll_interval }) = commits else {
+            return Ok(batch.deliver(Delivery::Written)?.wait(stop).await?);
+        };
+        let poll_interval = max_poll_interval / 3;
+        let mut writing = batch.deliver(delivery)?;
+        let mut polled_at = Instant::now();
+        let mut is_cut_short = false;
+        let mut count = 0;
+        loop {
+            let delivered = writing.wait(stop).await?;
+            for record in &self.printed[count..delivered.count] {
+                // The epoch lets the next consumer detect a truncated log or a deposed leader.
+                let next =
+                    CommittedOffset { leader_epoch: record.leader_epoch, ..CommittedOffset::new(record.offset + 1) };
+                uncommitted.insert(record.partition.clone(), next);
+            }
+            count = delivered.count;
+            commit(consumer, uncommitted, stop).await?;
+            if !delivered.is_pending {
+                if is_cut_short {
+                    seek_back(consumer, self.records, &self.printed[..count])?;
+                }
+                return Ok(delivered);
+            }
+
+            if polled_at.elapsed() >= poll_interval.min(MAX_DELIVERY_TIME) {
+                writing.cut_short();
+                is_cut_short = true;
+            }
+            // This poll keeps the membership. It comes late, because a rebalance in it gives the pending record to
+            // another member too.
+            if polled_at.elapsed() >= poll_interval {
+                let later = consumer.poll(POLL).await?;
+                seek_back(consumer, later.iter().as_slice(), &[])?;
+                polled_at = Instant::now();
+            }
+        }
+    }
+}
+
+/// Moves each assigned partition of `polled` to its first record that is not in `delivered`.
+fn seek_back(consumer: &mut Consumer, polled: &[ConsumerRecord], delivered: &[&ConsumerRecord]) -> Result<(), Failure> {
+    let mut offsets = BTreeMap::new();
+    for record in polled {
+        offsets.entry(&record.partition).or_insert(record.offset);
+    }
+    offsets.extend(delivered.iter().map(|record| (&record.partition, record.offset + 1)));
+    let assigned = consumer.assignment();
+    for (partition, offset) in offsets.into_iter().filter(|(partition, _)| assigned.contains(*partition)) {
+        consumer.seek(partition, offset)?;
+    }
+    Ok(())
+}
+
+/// Commits the offsets, and removes those that need no further attempt.
+async fn commit(
+    consumer: &mut Consumer,
+    uncommitted: &mut BTreeMap<TopicPartition, CommittedOffset>,
+    stop: &mut Stop,
+) -> Result<(), Failure> {
+    let assigned = consumer.assignment();
+    // A partition that a rebalance has moved is no longer this member's to commit.
+    uncommitted.retain(|partition, _| assigned.contains(partition));
+    if uncommitted.is_empty() {
+        return Ok(());
+    }
+    match stop.finish(consumer.commit_offsets(uncommitted.clone())).await {
+        Some(Ok(())) => uncommitted.clear(),
+        // Do not retry, because that could undo what another member has committed since.
+        Some(Err(CommitError::Fenced(_))) => {
+            terminal::warn(
+                "this consumer is no longer a member of the group: the last printed records will be read again",
+            );
+            uncommitted.clear();
+        }
+        // The next poll shows which partitions this member keeps, and those are committed then. Other members print the
+        // rest again.
+        Some(Err(CommitError::Rebalancing)) => {}
+        Some(Err(error)) => return Err(error.into()),
+        None => {
+            return Err(Failure::new(
+                "the offsets of the last printed records were not committed: the cluster did not respond",
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Notices that the cluster has stopped responding. Even the fetches of an idle partition get responses.

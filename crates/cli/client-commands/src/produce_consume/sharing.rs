@@ -1,5 +1,5 @@
 //! Prints the records of a share group. A record is acknowledged only after it is delivered; all other records
-//! are released.
+//! are released. While records wait for a slow reader, their locks are renewed.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use terminal::stop::Stop;
 use tokio::time::Instant;
 use vltava_client::{ShareConsumer, ShareRecord};
 
-use super::delivery::{Batch, Delivery};
+use super::delivery::{Batch, Delivered, Delivery, Writing};
 use super::reading::{Outcome, POLL};
 
 /// How a printed record is acknowledged.
@@ -41,6 +41,7 @@ pub async fn run(
     let mut stop = Stop::new()?;
     let mut last_activity = Instant::now();
     let mut assigned_before = 0;
+    let is_paced = delivery.is_paced()?;
 
     let work = async {
         while !outcome.idle && !outcome.unread && count.is_none_or(|count| outcome.printed < count) {
@@ -48,9 +49,14 @@ pub async fn run(
             let mut batch = Batch::default();
             let mut printed = Vec::new();
             let next = async {
-                // The poll waits for up to `POLL`. A fetch may acquire more records than it requests, and those beyond
-                // `left` are released without being printed.
-                for record in consumer.poll_at_most(left, POLL).await?.into_iter().take(left) {
+                // The records of other leaders would wait inside the consumer, where their locks cannot be renewed.
+                let records = match is_paced {
+                    true => consumer.poll_one_leader(left).await?,
+                    false => consumer.poll_at_most(left, POLL).await?,
+                };
+                // A fetch may acquire more records than it requests, and those beyond `left` are released without being
+                // printed.
+                for record in records.into_iter().take(left) {
                     printed.push((print(&record, &mut batch.text).await?, record));
                     batch.end_record();
                 }
@@ -70,16 +76,10 @@ pub async fn run(
                 result = next => result,
             };
 
-            let delivered = batch.deliver(delivery, &mut stop).await?;
+            let delivered = deliver(batch.deliver(delivery)?, printed, &mut consumer, &mut stop).await?;
             outcome.unread = delivered.has_reader_left;
-            printed.truncate(delivered.count);
-            if !printed.is_empty() {
-                outcome.printed += printed.len() as u64;
-                printed.into_iter().for_each(acknowledge);
-                // The records are already printed, so a failed commit is only a warning. They may be delivered again.
-                if let Some(Err(error)) = stop.finish(consumer.commit()).await {
-                    terminal::warn(&error.to_string());
-                }
+            outcome.printed += delivered.count as u64;
+            if delivered.count > 0 {
                 last_activity = Instant::now();
             }
             // An error counts only here, so that the records before it are still written and acknowledged.
@@ -95,6 +95,36 @@ pub async fn run(
         None => terminal::warn("the cluster did not respond: the last printed records may be delivered again"),
     }
     result.map(|()| outcome)
+}
+
+/// Acknowledges the printed records as they are delivered, and releases the others at the end.
+async fn deliver(
+    mut writing: Writing,
+    mut printed: Vec<(Acknowledgement, ShareRecord)>,
+    consumer: &mut ShareConsumer,
+    stop: &mut Stop,
+) -> Result<Delivered, Failure> {
+    let total = printed.len();
+    let mut renewed_at = Instant::now();
+    while let Some(lock_timeout) = printed.first().map(|(_, record)| record.lock_timeout()) {
+        let delivered = writing.wait(stop).await?;
+        let acknowledged = total - printed.len();
+        printed.drain(..delivered.count - acknowledged).for_each(acknowledge);
+        if !delivered.is_pending {
+            printed.clear();
+        } else if renewed_at.elapsed() >= lock_timeout / 3 {
+            printed.iter().for_each(|(_, record)| record.renew());
+            renewed_at = Instant::now();
+        }
+        // The records are already printed, so a failed commit is only a warning. They may be delivered again.
+        if let Some(Err(error)) = stop.finish(consumer.commit()).await {
+            terminal::warn(&error.to_string());
+        }
+        if printed.is_empty() {
+            return Ok(delivered);
+        }
+    }
+    Ok(Delivered::default())
 }
 
 fn acknowledge((acknowledgement, record): (Acknowledgement, ShareRecord)) {

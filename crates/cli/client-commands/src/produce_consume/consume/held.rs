@@ -11,6 +11,8 @@ use types::{SharedSort, TopicPartition};
 use vltava_client::{Admin, ConsumerRecord, Header, IsolationLevel, OffsetSpec};
 
 const MAX_HELD_BYTES: usize = 1 << 30;
+/// Marks a change event that has a key only because its topic is compacted, such as a truncate.
+const FILLER_KEY_HEADER: &str = "__vltava.filler.key";
 
 #[derive(Default)]
 pub(super) struct Held {
@@ -50,6 +52,18 @@ pub(super) async fn check_whole(admin: &Admin, partitions: Vec<TopicPartition>) 
     Ok(())
 }
 
+/// For `--current`: fails at a record of change capture that is no row, and that can remove the rows of other keys.
+fn check_plain(record: &ConsumerRecord) -> Result<(), Failure> {
+    if record.headers.iter().any(|header| header.key == FILLER_KEY_HEADER || header.key == data::read::END_HEADER) {
+        let topic = &record.partition.topic;
+        return Err(Failure::new(format!(
+            "{topic} has a truncate or another record of change capture that is no row, so --current could print \
+             deleted rows; run: vltava sql 'SELECT * FROM \"{topic}@latest\"'"
+        )));
+    }
+    Ok(())
+}
+
 impl Held {
     /// `None` if records can be printed as they arrive.
     /// `is_state` is `--current`, `newest` is the count of `--last` with `--key`, and `is_sorted` is `--sort`.
@@ -61,6 +75,7 @@ impl Held {
     /// exceed `MAX_HELD_BYTES`.
     pub(super) fn add(&mut self, record: &ConsumerRecord, is_match: bool) -> Result<(), Failure> {
         if self.is_state {
+            check_plain(record)?;
             self.replace(record, is_match);
         } else if is_match {
             self.bytes += size(record);

@@ -13,7 +13,7 @@ use super::held::Held;
 use super::output::Printer;
 use super::{Consume, Selector, show_progress};
 use crate::produce_consume::delivery::Delivery;
-use crate::produce_consume::reading::{self, Ends, Outcome};
+use crate::produce_consume::reading::{self, Commits, Ends, Outcome};
 
 /// Held records are written to standard output in pieces of about this size.
 const WRITE_BYTES: usize = 1 << 20;
@@ -30,7 +30,8 @@ impl Consume {
         selector: &mut Selector,
         printer: &mut Printer,
     ) -> Result<Outcome, Failure> {
-        let commits = self.group_to_join(&config).is_some();
+        let max_poll_interval = config.max_poll_interval;
+        let commits = self.group_to_join(&config).map(|_| Commits { delivery: Delivery::Read, max_poll_interval });
         // A lookup is a command that filters, sorts or formats records. It reads only committed ones by default, so an
         // open transaction would silently shorten its result.
         if config.isolation_level == IsolationLevel::ReadCommitted && self.is_lookup() {
@@ -56,7 +57,7 @@ impl Consume {
 
         // A survey is a first pass that collects the members of the values, which become the CSV columns of `value.*`.
         // A group or `--follow` cannot read twice.
-        let is_surveyed = printer.needs_survey() && !commits && !self.follow;
+        let is_surveyed = printer.needs_survey() && commits.is_none() && !self.follow;
         if is_surveyed {
             // `at_present_end` ends a partition at the end offset that it has when it is first read. Both passes must
             // end at the same offsets, so they are stored in `ends` here.
@@ -72,7 +73,7 @@ impl Consume {
         let is_filtered = self.is_filtered();
         let mut count = 0;
         // The closure returns whether it has printed the record. With a filter, the selector shows the progress.
-        reading::run_selected(consumer, ends, commits.then_some(Delivery::Read), async |record, output| {
+        reading::run_selected(consumer, ends, commits, async |record, output| {
             if !is_filtered {
                 show_progress(&mut count);
             } else if !selector.accepts(record).await? {

@@ -80,6 +80,8 @@ impl Consume {
         if pairs::value(&pairs, "group.id").is_none() {
             return Err(Failure::usage("--share needs the id of a share group: add --group"));
         }
+        // The reader of a pipe may take any time for the records of one poll, and no other member waits for this one.
+        default(&mut pairs, "max.poll.interval.ms", &i32::MAX.to_string());
         if self.count.is_some() {
             // A record that is acquired and not printed loses one of its delivery attempts.
             // `record_limit` keeps the broker from acquiring whole batches beyond the requested number of records.
