@@ -62,7 +62,7 @@ impl OpenWrites {
         }
         if self.0.is_none() {
             let Some(limit) = present_limit(database, query, position, settings).await? else { return Ok(None) };
-            let writers = writers(database, table, settings).await?;
+            let writers = writers(database, table, limit, settings).await?;
             let stall = settings.warnings.retrying("read new rows");
             self.0 = Some(Waiting { limit, writers, since: Instant::now(), stall });
         }
@@ -101,7 +101,7 @@ impl Waiting {
         if !self.writers.is_empty() {
             // A transaction can get another id when it is prepared.
             let may_be_prepared = self.writers.iter().any(|writer| writer.process.is_some());
-            let mut left = writers(database, table, settings).await?;
+            let mut left = writers(database, table, self.limit, settings).await?;
             left.retain(|writer| {
                 (may_be_prepared && writer.process.is_none()) || self.writers.iter().any(|old| old.id == writer.id)
             });
@@ -143,18 +143,24 @@ async fn horizon(database: &mut dyn Database, settings: &Settings) -> Result<Tim
 
 /// The transactions of PostgreSQL that have written to the table, or have drawn a number from a sequence that no other
 /// table owns. For a view, a query, or a table with partitions or children, any table counts.
-async fn writers(database: &mut dyn Database, table: Option<&TableName>, settings: &Settings) -> Result<Vec<Writer>> {
+async fn writers(
+    database: &mut dyn Database,
+    table: Option<&TableName>,
+    limit: Limit,
+    settings: &Settings,
+) -> Result<Vec<Writer>> {
     if settings.dialect != Dialect::Postgres {
         return Ok(Vec::new());
     }
     let name = table.map_or("NULL".to_owned(), |table| postgres_literal(&settings.dialect.table(table)));
-    // The horizon already precedes the writers whose start the user may see.
-    let unless_seen = match settings.timestamp {
-        Some(_) => {
-            "AND NOT EXISTS (SELECT 1 FROM pg_catalog.pg_stat_activity a
-                WHERE a.pid = l.pid AND a.xact_start IS NOT NULL AND a.backend_xid IS NOT NULL)"
-        }
-        None => "",
+    // A writer that has started at the limit or later has no rows before it. The horizon ensures that for those that had
+    // written by then, if the user may see their start.
+    let unless_later = match settings.timestamp {
+        Some(_) => format!(
+            "AND NOT EXISTS (SELECT 1 FROM pg_catalog.pg_stat_activity a WHERE a.pid = l.pid AND a.xact_start >= '{}')",
+            limit.time
+        ),
+        None => String::new(),
     };
     let sql = format!(
         "SELECT DISTINCT l.virtualtransaction, l.pid
@@ -167,7 +173,7 @@ async fn writers(database: &mut dyn Database, table: Option<&TableName>, setting
             AND (t.oid IS NULL OR c.oid = t.oid OR c.relkind = 'S' AND NOT EXISTS (
                 SELECT 1 FROM pg_catalog.pg_depend d WHERE d.classid = 'pg_catalog.pg_class'::regclass
                     AND d.objid = c.oid AND d.deptype IN ('a', 'i') AND d.refobjid <> t.oid))
-            {unless_seen}"
+            {unless_later}"
     );
     let rows = all_rows(database, &sql).await?;
     Ok(rows.iter().map(|row| Writer { id: row[0].to_string(), process: decode::integer(&row[1]) }).collect())

@@ -132,6 +132,30 @@ async fn open_transaction_holds_the_timestamp_mode_back_in_postgres() {
 }
 
 #[tokio::test]
+async fn awaited_transaction_is_still_awaited_after_its_first_write_in_postgres() {
+    let Some(Database::Postgres(server)) = Database::postgres().await else { return };
+    let columns = "id INT, at TIMESTAMPTZ NOT NULL DEFAULT now()";
+    server.execute(&format!("CREATE TABLE t ({columns}); CREATE TABLE u ({columns})")).await;
+    let late = server.connect().await;
+    // It has the table's lock, but no transaction id yet.
+    late.batch_execute("BEGIN; UPDATE t SET id = 0").await.unwrap();
+    server.execute("INSERT INTO t VALUES (2); INSERT INTO u VALUES (100, '2024-01-01')").await;
+
+    let mut database = Database::Postgres(server);
+    let own = [("mode", "timestamp"), ("timestamp.column.name", "at")];
+    let mut source = Source::start(&database, &Arc::default(), &own).await;
+    assert_eq!(source.ids().await, [100]);
+    late.batch_execute("INSERT INTO t VALUES (1)").await.unwrap();
+    // Between two rows of `u`, the task has polled `t`.
+    for day in [2, 3] {
+        database.execute(&format!("INSERT INTO u VALUES (10{day}, '2024-01-0{day}')")).await;
+        assert_eq!(source.ids().await, [100 + day]);
+    }
+    late.batch_execute("COMMIT").await.unwrap();
+    assert_eq!(source.ids().await, [1, 2]);
+}
+
+#[tokio::test]
 async fn row_that_commits_after_a_later_one_is_read() {
     use mysql_async::prelude::Queryable;
 
