@@ -219,13 +219,18 @@ pub(super) async fn change_password(context: Context) -> Outcome {
     }
 }
 
-/// Deletes all credentials of the user, once that is confirmed by typing the name.
+/// Deletes all credentials of the user and closes its connections, once that is confirmed by typing the name.
 pub(super) async fn delete(context: Context) -> Outcome {
     let user = User::named(&context).await?;
     let mut form = context.form();
     let changes = user.mechanisms().into_iter().map(ScramChange::Delete).collect();
     if form.confirm(&user.name) && alter(&context, &user.name, changes, &mut form).await? {
-        return context.redirect("security", &format!("Deleted the user {}.", user.name));
+        // The brokers close only the connections that have authenticated with the deleted credentials. A failure to
+        // close the others is only a warning, because the deletion stands.
+        let disconnected = activity::disconnect::user(&context.admin(), &user.name).await;
+        let remaining = disconnected.map_or_else(|error| vec![error.to_string()], |result| result.remaining);
+        let warnings = Vec::from_iter(remaining.iter().map(|reason| format!("Connections may be open: {reason}")));
+        return context.redirect_with("security", &format!("Deleted the user {}.", user.name), &warnings);
     }
     Page::with_defaults(Some(user), form).respond(&context)
 }

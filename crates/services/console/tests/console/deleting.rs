@@ -124,11 +124,8 @@ async fn offboarding_removes_a_users_acls_and_connections_but_not_those_of_nodes
     assert_eq!(denied.code(), Some(ErrorCode::ClusterAuthorizationFailed));
 
     let html = browser.submit("/security/users/alice/delete", &[("confirm", "alice")]).await;
-    assert!(html.contains("Deleted the user alice."), "{html}");
-    // These connections have authenticated with PLAIN, so the deletion has not closed them.
-    let of_admin = Admin::new(AdminConfig::new(support::client_of(&broker, "admin"))).unwrap();
-    let result = activity::disconnect::user(&of_admin, "alice").await.unwrap();
-    assert!(result.closed == 1 && result.remaining[0].contains("keeps 1 that come from nodes"), "{result:?}");
+    assert!(html.contains("Deleted the user alice.") && html.contains("keeps 1 that come from nodes"), "{html}");
+    // This connection has authenticated with PLAIN, so the deletion alone would not close it.
     assert!(alice.receive_raw().await.is_none());
     node.ask(1, &metadata).await;
     bob.ask(1, &metadata).await;
