@@ -65,7 +65,7 @@ impl Matcher {
         self.records += 1;
         self.bytes += reader::size(record) as u64;
         // Timestamps need not ascend, so each record is tested.
-        let times_ms = self.scope.since_ms.unwrap_or(i64::MIN)..=self.scope.until_ms.unwrap_or(i64::MAX);
+        let times_ms = self.scope.since_ms.unwrap_or(i64::MIN)..self.scope.until_ms.unwrap_or(i64::MAX);
         if !times_ms.contains(&record.timestamp_ms) {
             return false;
         }

@@ -35,7 +35,7 @@ pub(super) struct Scope {
     pub(super) partition: Option<i32>,
     /// A partition starts at its first record with this timestamp or a later one.
     pub(super) since_ms: Option<i64>,
-    /// Records with a later timestamp are left out. It limits no offsets, because timestamps need not ascend.
+    /// Records with this timestamp or a later one are left out. It limits no offsets, as timestamps need not ascend.
     pub(super) until_ms: Option<i64>,
 }
 

@@ -100,7 +100,7 @@ async fn pages_merge_partitions_by_time_in_both_directions() {
     assert_eq!(all(&browser, "order=oldest", "newer").await, (0..130).collect::<Vec<_>>());
     assert_eq!(all(&browser, "partition=1&offset=2", "older").await, [7, 4, 1]);
     assert_eq!(all(&browser, "partition=1&offset=41&order=oldest", "newer").await, [124, 127]);
-    assert_eq!(all(&browser, "since=1010&until=1970-01-01T00:00:01.013", "older").await, [13, 12, 11, 10]);
+    assert_eq!(all(&browser, "since=1010&until=1970-01-01T00:00:01.013", "older").await, [12, 11, 10]);
     assert_eq!(all(&browser, "since=15m", "older").await, [0; 0]);
 
     // A link outlives the records that it points at.
@@ -122,7 +122,7 @@ async fn paging_neither_skips_nor_repeats_with_unordered_timestamps() {
     for (query, link) in [("since=2&until=5", "older"), ("since=2&until=5&order=oldest", "newer")] {
         let mut found = all(&browser, query, link).await;
         found.sort_unstable();
-        assert_eq!(found, (0..400).filter(|n| (2..=5).contains(&(n * 7919 % 13))).collect::<Vec<_>>(), "{query}");
+        assert_eq!(found, (0..400).filter(|n| (2..5).contains(&(n * 7919 % 13))).collect::<Vec<_>>(), "{query}");
     }
 }
 
