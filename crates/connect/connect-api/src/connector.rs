@@ -129,6 +129,17 @@ pub struct RecreatedTopic {
     pub key: String,
 }
 
+/// What the keys of a table's records are, after the transforms. It decides whether their topic may be compacted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TableKey {
+    /// Each key identifies one row, and a tombstone follows the row's deletion.
+    Row,
+    /// The table has no key.
+    Missing,
+    /// Compaction could remove current rows or keep deleted ones, for this reason.
+    Unsuitable(&'static str),
+}
+
 /// The services of the worker for one task. The task may call them from within any of its methods.
 #[async_trait]
 pub trait TaskHost: Send + Sync {
@@ -153,8 +164,8 @@ pub trait TaskHost: Send + Sync {
     }
 
     /// For a source: declares that `topic`, as the transforms name it, has the changes of a table. Call this before the
-    /// table's records. If the table has a key, the worker compacts the topic, so that it keeps the current rows.
-    fn declare_table_topic(&self, _topic: &str, _has_key: bool) {}
+    /// table's records. With [`TableKey::Row`], the worker compacts the topic, so that it keeps the current rows.
+    fn declare_table_topic(&self, _topic: &str, _key: TableKey) {}
 
     /// For a source that reads topics: reports that it waits for a partition of `topic` that has no leader. The task is
     /// stalled until it passes `None`.

@@ -83,7 +83,8 @@ pub use async_trait::async_trait;
 pub use bytes::Bytes;
 pub use config::{Config, ConfigError, Importance, Key, KeyType, Properties};
 pub use connector::{
-    Connector, ConnectorContext, ConnectorType, Description, FileAccess, RecreatedTopic, Task, TaskContext, TaskHost,
+    Connector, ConnectorContext, ConnectorType, Description, FileAccess, RecreatedTopic, TableKey, Task, TaskContext,
+    TaskHost,
 };
 pub use data::read;
 pub use data::{

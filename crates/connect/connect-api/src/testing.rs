@@ -7,7 +7,7 @@ use async_trait::async_trait;
 
 use crate::{
     Config, ConfigError, Connector, ConnectorContext, Error, FileAccess, Properties, Result, SinkOffsets, SinkRecord,
-    SourceBatch, SourceOffset, SourcePartition, Task, TaskContext, TaskHost, Warnings,
+    SourceBatch, SourceOffset, SourcePartition, TableKey, Task, TaskContext, TaskHost, Warnings,
 };
 
 /// What a [`TestHost`] has stored.
@@ -19,8 +19,8 @@ pub struct Stored {
     pub committed: SinkOffsets,
     /// The records that a sink has rejected.
     pub rejected: Vec<(SinkRecord, Error)>,
-    /// The topics that a source has declared as those of tables, and whether each table has a key.
-    pub table_topics: std::collections::BTreeMap<String, bool>,
+    /// The topics that a source has declared as those of tables, with their keys.
+    pub table_topics: std::collections::BTreeMap<String, TableKey>,
     /// The details of the task's status.
     pub details: serde_json::Map<String, serde_json::Value>,
 }
@@ -103,8 +103,8 @@ impl TaskHost for TestHost {
         self.3.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn declare_table_topic(&self, topic: &str, has_key: bool) {
-        self.stored().table_topics.insert(topic.to_owned(), has_key);
+    fn declare_table_topic(&self, topic: &str, key: TableKey) {
+        self.stored().table_topics.insert(topic.to_owned(), key);
     }
 
     async fn interrupted(&self) {

@@ -28,7 +28,7 @@ use crate::debezium::keys::{has_short_name, unset_under_short_names};
 pub(crate) use queue::{GONE, Job, OFFSET_KEY, Progress, Queue};
 pub use queue::{replaced_topics, snapshot_outcome};
 pub(crate) use repairs::{Cause, Effect, Gap, KEY_DEFAULT, Repairs, check_size};
-pub(crate) use routes::declare_topic;
+pub(crate) use routes::{Declarations, KeyedBy};
 pub(crate) use signal::{Action, Signal};
 pub(crate) use window::Window;
 pub(crate) use written::written_tables;

@@ -32,7 +32,7 @@ use crate::debezium::formats;
 use crate::debezium::topics::Topics;
 use crate::debezium::waiting::{LOCK_TIMEOUT, is_blocked};
 use crate::incremental::topic::Received;
-use crate::incremental::{self, Cause, Gap, Queue, Repairs};
+use crate::incremental::{self, Cause, Declarations, Gap, KeyedBy, Queue, Repairs};
 
 /// The tables whose definitions are remembered, and the columns of each.
 pub(super) const MAX_CACHED: usize = 8192;
@@ -77,6 +77,7 @@ pub(super) struct Capture {
     lists: String,
     formats: Option<String>,
     topics: Topics,
+    declarations: Declarations,
     max_records: usize,
     is_exactly_once: bool,
     partition: SourcePartition,
@@ -117,6 +118,7 @@ impl Capture {
             lists: lists(&settings.config, "database"),
             formats: formats::encode(&settings.config)?,
             topics: Topics::default(),
+            declarations: Declarations::default(),
             flushed: Default::default(),
             server,
             settings,
@@ -260,13 +262,11 @@ impl Capture {
         }
 
         let mut names = Vec::new();
+        let mut described = Vec::new();
         for name in &tables {
             // This fails if two tables would share a topic. MySQL's tables have no OID.
             self.topics.add(None, &name.database, &name.table, &settings.config)?;
             let Definition { columns, key, .. } = self.describe(name).await?.unwrap_or_default();
-            // The topics of tables that never change must keep their rows too.
-            let has_key = !key.is_empty() || settings.selection.has_key_columns(&name.to_string())?;
-            incremental::declare_topic(&*self.host, &settings.config, &name.to_string(), has_key);
             names.push(Names::new(&name.database, &name.table, columns.iter().map(|column| &column.name)));
             // `width` is in bytes, so this is a signed TINYINT.
             let is_tiny = |column: &Column| column.sql == SqlType::Integer { width: 1, is_unsigned: false };
@@ -278,7 +278,16 @@ impl Capture {
             if is_takeover && columns.iter().any(|column| column.declared == "tinyint(1)") {
                 self.warn_of_booleans(name);
             }
+            described.push((name.to_string(), Vec::from_iter(columns.into_iter().map(|column| column.name)), key));
         }
+
+        // The topics of tables that never change must keep their rows too.
+        let keyed_by = Vec::from_iter(described.iter().map(|(table, columns, key)| KeyedBy {
+            table,
+            columns: columns.iter().map(|column| &**column).collect(),
+            key: key.clone(),
+        }));
+        self.declarations.add(&*self.host, &settings.config, &settings.selection, &keyed_by)?;
 
         if let Some(name) = &settings.signal_table
             && self.catalog.describe(name).await?.is_none()
@@ -469,7 +478,9 @@ impl Capture {
         );
         let ids = self.columns.get(&self.server.stored_name(name.clone()));
         let table = Table::new(definition, ids, &self.settings, &self.events.envelopes)?;
-        incremental::declare_topic(&*self.host, &self.settings.config, &table.id, table.has_key());
+        let columns = table.definition.columns.iter().map(|column| &*column.name).collect();
+        let keyed_by = KeyedBy { table: &table.id, columns, key: table.definition.key.clone() };
+        self.declarations.add(&*self.host, &self.settings.config, &self.settings.selection, &[keyed_by])?;
         Ok(table)
     }
 

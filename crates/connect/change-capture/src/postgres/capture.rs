@@ -27,7 +27,7 @@ use crate::debezium::envelopes::{MAX_BATCH_BYTES, max_batch_records};
 use crate::debezium::formats;
 use crate::debezium::topics::Topics;
 use crate::incremental::topic::Received;
-use crate::incremental::{self, Cause, Gap, Queue, Repairs};
+use crate::incremental::{self, Cause, Declarations, Gap, KeyedBy, Queue, Repairs};
 
 const NO_TABLES: &str =
     "no table matched the lists when the task started; `table.include.list` needs the schema, as in public.orders";
@@ -79,6 +79,7 @@ pub(super) struct Capture {
     queue_text: Option<String>,
     has_queue_changed: bool,
     topics: Topics,
+    pub declarations: Declarations,
     max_records: usize,
     last_offset: Option<Offset>,
     pub batches: mpsc::Sender<Result<SourceBatch>>,
@@ -112,6 +113,7 @@ impl Capture {
             has_queue_changed: false,
             last_offset: None,
             topics: Topics::default(),
+            declarations: Declarations::default(),
             settings,
             catalog,
             host,
@@ -464,7 +466,9 @@ impl Capture {
         self.unmatched.note(&names, &self.settings.config);
         let ids = self.columns.ids(&definition);
         let table = Table::new(definition, ids, &self.settings, &self.events)?;
-        incremental::declare_topic(&*self.host, &self.settings.config, &table.id, table.is_keyed());
+        let columns = table.definition.columns.iter().map(|column| &*column.name).collect();
+        let keyed_by = KeyedBy { table: &table.id, columns, key: table.definition.key.clone() };
+        self.declarations.add(&*self.host, &self.settings.config, &self.settings.selection, &[keyed_by])?;
         Ok(table)
     }
 

@@ -24,7 +24,7 @@ use super::fingerprint::{Change, Fingerprint, Fingerprints, NEW_KEY, Observation
 use super::pgoutput::Relation;
 use super::publication;
 use crate::debezium::{coverage, packed};
-use crate::incremental::{Cause, Effect, declare_topic};
+use crate::incremental::{Cause, Effect};
 
 /// The key of the source offset for the fingerprints.
 pub(super) const OFFSET_KEY: &str = "vltava_tables";
@@ -168,10 +168,9 @@ impl Capture {
         }
 
         // The topics of tables that never change must keep their rows too.
-        for (table, fingerprint) in observation.fingerprints.tables.iter().filter(|(_, table)| table.is_reported) {
-            let has_key = !fingerprint.key.is_empty() || self.settings.selection.has_key_columns(table)?;
-            declare_topic(&*self.host, &self.settings.config, table, has_key);
-        }
+        let reported = observation.fingerprints.tables.iter().filter(|(_, table)| table.is_reported);
+        let keyed_by = Vec::from_iter(reported.map(|(table, fingerprint)| fingerprint.keyed_by(table)));
+        self.declarations.add(&*self.host, &self.settings.config, &self.settings.selection, &keyed_by)?;
 
         self.remember(&observation);
         self.drift.observed = Instant::now();

@@ -15,7 +15,7 @@ use super::catalog::{Catalog, Definition, Listed, get};
 use super::config::Settings;
 use super::pgoutput::Relation;
 use super::publication;
-use crate::incremental::{Effect, KEY_DEFAULT};
+use crate::incremental::{Effect, KEY_DEFAULT, KeyedBy};
 
 /// One row for each table. `$1` and `$2` pair it with itself and with its partitions. The query locks no table.
 ///
@@ -159,6 +159,11 @@ impl Change {
 }
 
 impl Fingerprint {
+    pub(super) fn keyed_by<'a>(&'a self, table: &'a str) -> KeyedBy<'a> {
+        let key = self.key.iter().filter_map(|number| self.columns.keys().position(|other| other == number)).collect();
+        KeyedBy { table, columns: self.columns.values().map(|column| &*column.name).collect(), key }
+    }
+
     /// What has changed since `old`. `is_streamed` says whether events have a column with this name and `attgenerated`.
     pub(super) fn since(&self, old: &Fingerprint, is_streamed: impl Fn(&str, &str) -> bool) -> Vec<Change> {
         if self.oid != old.oid {

@@ -36,11 +36,11 @@ pub(super) async fn explain_creation(
     with_grant(error, &denial, client, admin, monitor).await
 }
 
-/// The grant that lets the principal of `admin` read and change the configuration of a topic.
-pub(super) async fn grant_of_configs(topic: &str, admin: &Admin) -> String {
+/// The same for a denial to read or change the configuration of a topic. `admin` is that of the task's producer.
+pub(super) async fn explain_configs(error: Error, topic: &str, admin: &Admin, monitor: &Monitor) -> Error {
     // AlterConfigs implies DescribeConfigs.
     let denial = Denial::new(AclOperation::AlterConfigs, AclResourceType::Topic, topic);
-    grant(&denial, Box::pin(activity::principal(admin)).await.as_deref())
+    with_grant(error, &denial, "producer", admin, monitor).await
 }
 
 /// The same for a failure to open a source's own offsets topic. `admin` is that of its producer.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use async_trait::async_trait;
 use connect_api::{
     Config, Connector, ConnectorContext, Error, RecreatedTopic, Result, SinkOffsets, SinkRecord, SourceOffset,
-    SourcePartition, Task, TaskContext, TaskHost,
+    SourcePartition, TableKey, Task, TaskContext, TaskHost,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use vltava_client::{IsolationLevel, OffsetSpec};
@@ -133,9 +133,9 @@ impl TaskHost for Host {
         outputs.take_recreated()
     }
 
-    fn declare_table_topic(&self, topic: &str, has_key: bool) {
+    fn declare_table_topic(&self, topic: &str, key: TableKey) {
         if let Services::Source { outputs, .. } = &self.services {
-            outputs.declare_table(topic, has_key);
+            outputs.declare_table(topic, key);
         }
     }
 

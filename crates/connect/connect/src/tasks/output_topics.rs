@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use conditions::Condition;
 use conditions::table::services::TASK_STALLED;
-use connect_api::{Error, Observer, RecreatedTopic, Result};
+use connect_api::{Error, Observer, RecreatedTopic, Result, TableKey};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -59,8 +59,8 @@ pub(super) struct OutputTopics {
 /// The topics that the plug-in has declared as those of tables, for [`super::table_topics`].
 #[derive(Default)]
 struct DeclaredTables {
-    /// By topic, whether its table has had a key.
-    has_key: BTreeMap<String, bool>,
+    /// The last declaration of each topic.
+    keys: BTreeMap<String, TableKey>,
     /// The topics whose configuration must be checked.
     unchecked: BTreeSet<String>,
 }
@@ -92,21 +92,19 @@ impl OutputTopics {
         }
     }
 
-    /// See [`TaskHost::declare_table_topic`](connect_api::TaskHost::declare_table_topic). A topic stays compacted when
-    /// its table loses the key.
-    pub fn declare_table(&self, topic: &str, has_key: bool) {
+    /// See [`TaskHost::declare_table_topic`](connect_api::TaskHost::declare_table_topic).
+    pub fn declare_table(&self, topic: &str, key: TableKey) {
         let mut tables = self.tables.lock();
-        if tables.has_key.get(topic).is_none_or(|had_key| has_key && !had_key) {
-            tables.has_key.insert(topic.to_owned(), has_key);
+        if tables.keys.insert(topic.to_owned(), key) != Some(key) {
             tables.unchecked.insert(topic.to_owned());
         }
     }
 
-    /// The topics of tables that were declared or recreated since the last call, and whether each table has a key.
-    pub fn take_unchecked_tables(&self) -> Vec<(String, bool)> {
+    /// The topics of tables that were recreated, or declared with another key, since the last call.
+    pub fn take_unchecked_tables(&self) -> Vec<(String, TableKey)> {
         let mut tables = self.tables.lock();
         let unchecked = std::mem::take(&mut tables.unchecked);
-        unchecked.into_iter().filter_map(|topic| tables.has_key.get(&topic).map(|has_key| (topic, *has_key))).collect()
+        unchecked.into_iter().filter_map(|topic| tables.keys.get(&topic).map(|key| (topic, *key))).collect()
     }
 
     /// Reports that a topic may lack records that the source has written, so that the plug-in can write them again.

@@ -103,12 +103,13 @@ fn converter_key(role: Role) -> &'static str {
     }
 }
 
-/// Whether `connector.class` is a source's short name. Under a Java class name, converters have that program's defaults.
-fn is_source_under_short_name(plugins: &Plugins, properties: &Properties) -> bool {
+/// Whether `connector.class` is the short name of a connector of this type. Under a Java class name, its converters and
+/// clients have that program's defaults.
+pub(super) fn has_short_name(plugins: &Plugins, kind: ConnectorType, properties: &Properties) -> bool {
     let Some(class) = properties.get("connector.class").map(|class| class.trim()) else { return false };
     plugins.connector(class).is_ok_and(|connector| {
         let short_name = connector.description().aliases.into_iter().find(|alias| !alias.contains('.'));
-        connector.connector_type() == ConnectorType::Source && short_name.as_deref() == Some(class)
+        connector.connector_type() == kind && short_name.as_deref() == Some(class)
     })
 }
 
@@ -142,7 +143,7 @@ impl Codec {
         // Protobuf writes a null as 0 unless its field is `optional`. Keys are left alone, because another schema would
         // change their bytes.
         if role == Role::Value
-            && is_source_under_short_name(plugins, connector)
+            && has_short_name(plugins, ConnectorType::Source, connector)
             && !properties.contains_key("value.converter.wrapper.for.nullables")
         {
             properties.entry("value.converter.optional.for.nullables".to_owned()).or_insert_with(|| "true".to_owned());

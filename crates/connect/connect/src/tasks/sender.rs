@@ -192,6 +192,9 @@ impl Sender {
             return Box::pin(self.broadcast(record, now_ms)).await;
         }
         if self.tables.needs_filler_key(record) {
+            if self.tables.must_end_compaction(&record.topic) {
+                Box::pin(self.tables.end_compaction(&record.topic)).await.map_err(produce_failure)?;
+            }
             self.filled += 1;
             add_filler_key(record, format_args!("row.{now_ms}.{}", self.filled));
         }

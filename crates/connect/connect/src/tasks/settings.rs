@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use connect_api::{Config, ConfigError, Error, Key, KeyType, Properties, Result};
+use connect_api::{Config, ConfigError, ConnectorType, Error, Key, KeyType, Properties, Result};
 use http_server::access::ConnectorIdentity;
 use vltava_client::{Admin, AdminConfig, ConsumerConfig, KeyWarning, NewTopic, ProducerConfig};
 
 use super::TaskSpec;
+use super::pipeline::has_short_name;
 use super::restart::RestartPolicy;
 use crate::metrics::{ClientKind, Clients};
+use crate::plugins::Plugins;
 
 const MAX_MS: i64 = i32::MAX as i64;
 
@@ -276,12 +278,16 @@ impl TaskSettings {
     }
 
     /// The configuration of a sink task's consumer.
-    pub(super) fn consumer_config(&self, spec: &TaskSpec) -> Result<ConsumerConfig> {
+    pub(super) fn consumer_config(&self, spec: &TaskSpec, plugins: &Plugins) -> Result<ConsumerConfig> {
         let mut properties = self.client_properties(Client::Consumer, &spec.properties);
         let client_id = format!("connector-consumer-{}-{}", spec.connector, spec.task);
         let group = self.sink_group(&spec.connector, &spec.properties);
         add_defaults(&mut properties, &[("client.id", &client_id), ("group.id", &group)]);
         add_defaults(&mut properties, &CONSUMER_DEFAULTS);
+        // With Kafka's default, the sink would copy the records of aborted transactions.
+        if has_short_name(plugins, ConnectorType::Sink, &spec.properties) {
+            add_defaults(&mut properties, &[("isolation.level", "read_committed")]);
+        }
         let is_classic =
             properties.get("group.protocol").is_none_or(|property| property.trim().eq_ignore_ascii_case("classic"));
         // The two defaults belong together, so neither applies if the user has set one.

@@ -108,7 +108,8 @@ impl Sink {
         let control = start.control.clone();
         // The pipeline is the task's converters and transforms.
         let pipeline = start.pipeline()?;
-        let mut consumer = Consumer::new(settings.consumer_config(&start.spec)?).map_err(Error::fatal)?;
+        let consumer_config = settings.consumer_config(&start.spec, &start.environment.plugins)?;
+        let mut consumer = Consumer::new(consumer_config).map_err(Error::fatal)?;
         // This registers the consumer, so that the worker reports its traffic.
         settings.clients.add(ClientKind::Consumer, consumer.admin().traffic());
         // The handler applies the `errors.*` keys: it retries or skips bad records, and writes dead letters. `None`

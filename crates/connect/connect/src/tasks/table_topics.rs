@@ -4,14 +4,19 @@
 //! retention time as `min.compaction.lag.ms`: it keeps the same history, and behind that the last record of each key.
 //! A `cleanup.policy` that a user has set for the topic stays. The topic's configuration is the only state, so each
 //! start of the task completes what an earlier one has left.
+//!
+//! Compaction is right only while a key identifies a row. If the table loses its key, the topic gets its retention
+//! back. If the keys become unsuitable in another way, either policy would remove rows, so the task fails.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
-use connect_api::{Error, ErrorKind, Observer, Record, Result, TopicPartition};
+use connect_api::{Error, ErrorKind, Record, Result, TableKey, TopicPartition};
+use tokio::time::Instant;
 use vltava_client::{
-    Admin, ConfigChange, ConfigResource, ConfigSource, ErrorCode, Execution, IsolationLevel, NewTopic, OffsetSpec,
-    Producer,
+    Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ErrorCode, Execution, IsolationLevel, NewTopic,
+    OffsetSpec, Producer,
 };
 
 use super::control::Control;
@@ -26,6 +31,9 @@ const MAX_LAG: &str = "max.compaction.lag.ms";
 /// Kafka's default `retention.ms`, for a topic whose retention time is unknown or unlimited.
 const WEEK_MS: i64 = 7 * 24 * 3_600_000;
 
+/// A migration or a restore can leave a table without a key for a moment. Its topic stays compacted for this long.
+const KEYLESS_GRACE: Duration = Duration::from_secs(600);
+
 const WAS_NOT_COMPACTED: &str = "the topic was not compacted until now, so retention may have deleted rows of its table; \
     read the table again with `vltava connect snapshot`";
 
@@ -33,6 +41,8 @@ const WAS_NOT_COMPACTED: &str = "the topic was not compacted until now, so reten
 enum Policy {
     /// The topic did not exist at the last check.
     Missing,
+    /// The topic has the configs of [`compaction`], so a worker has probably set them.
+    CompactedByWorker,
     Compacted,
     NotCompacted,
     /// The task may not read the topic's configuration.
@@ -47,8 +57,9 @@ impl Policy {
 
 #[derive(Clone, Copy)]
 struct Table {
-    has_key: bool,
+    key: TableKey,
     policy: Policy,
+    checked_at: Instant,
 }
 
 pub(super) struct TableTopics {
@@ -69,21 +80,21 @@ impl TableTopics {
 
     /// Checks the topics that were declared or recreated since the last call. A table that never changes needs this most.
     pub async fn check_declared(&mut self) -> Result<()> {
-        for (topic, has_key) in self.outputs.take_unchecked_tables() {
-            let policy = Box::pin(self.check(&topic, has_key)).await?;
-            self.tables.insert(topic, Table { has_key, policy });
+        for (topic, key) in self.outputs.take_unchecked_tables() {
+            let policy = Box::pin(self.check(&topic, key)).await?;
+            self.tables.insert(topic, Table { key, policy, checked_at: Instant::now() });
         }
         Ok(())
     }
 
-    /// Whether the topic's table has a key. `None` if it is not the topic of a table.
+    /// Whether the topic's records may have keys. `None` if it is not the topic of a table.
     pub fn has_key(&self, topic: &str) -> Option<bool> {
-        self.tables.get(topic).map(|table| table.has_key)
+        self.tables.get(topic).map(|table| table.key != TableKey::Missing)
     }
 
     /// Whether [`TableTopics::create`] must precede a record for this topic.
     pub fn is_missing(&self, topic: &str) -> bool {
-        self.tables.get(topic).is_some_and(|table| table.has_key && table.policy == Policy::Missing)
+        self.tables.get(topic).is_some_and(|table| table.key == TableKey::Row && table.policy == Policy::Missing)
     }
 
     /// Whether a table's topic may reject this record for its lack of a key. A truncate has none, and a migration can
@@ -91,24 +102,51 @@ impl TableTopics {
     pub fn needs_filler_key(&self, record: &Record) -> bool {
         record.key.value.is_null()
             && self.tables.get(&*record.topic).is_some_and(|table| match table.policy {
-                Policy::Compacted => true,
+                Policy::CompactedByWorker | Policy::Compacted => true,
                 Policy::NotCompacted => false,
-                Policy::Missing | Policy::Unknown => table.has_key,
+                Policy::Missing | Policy::Unknown => table.key == TableKey::Row,
             })
+    }
+
+    /// Whether [`TableTopics::end_compaction`] must precede a row with a filler key, which compaction never removes.
+    pub fn must_end_compaction(&self, topic: &str) -> bool {
+        self.tables.get(topic).is_some_and(|table| {
+            table.key == TableKey::Missing
+                && table.policy == Policy::CompactedByWorker
+                && table.checked_at.elapsed() >= KEYLESS_GRACE
+        })
+    }
+
+    /// Gives the topic of a table that has lost its key its retention back.
+    pub async fn end_compaction(&mut self, topic: &str) -> Result<()> {
+        // A user may have chosen a policy since the last check.
+        if self.check(topic, TableKey::Missing).await? == Policy::CompactedByWorker {
+            let changes = [POLICY, MIN_LAG, MAX_LAG].map(ConfigChange::delete);
+            let problem = format!("the compacted topic {topic} would grow without limit, because its table has no key");
+            self.alter(topic, &changes, Execution::Apply, &problem).await?;
+            tracing::warn!(topic, "turned off compaction for the topic of a table without a key");
+        }
+        // The rows still get filler keys in this run, because the brokers apply the change only after a moment.
+        self.tables.entry(topic.to_owned()).and_modify(|table| table.policy = Policy::Compacted);
+        Ok(())
     }
 
     /// Creates the topic of a table with a key. `creator` has the connector's `topic.creation.*` keys, if it has any.
     pub async fn create(&mut self, topic: &str, creator: Option<&TopicCreator>) -> Result<()> {
-        let has_key = true;
+        let key = TableKey::Row;
         // A sink may have had the broker create the topic since.
-        let mut policy = self.check(topic, has_key).await?;
+        let mut policy = self.check(topic, key).await?;
         if policy == Policy::Missing {
             policy = match self.create_compacted(topic, creator).await? {
+                // Without this check, the task would run now and fail only at its next start.
+                Some(_) if self.describe(topic).await.is_ok_and(|entries| entries.is_none()) => {
+                    return Err(self.unreadable(topic).await);
+                }
                 Some(policy) => policy,
-                None => self.check(topic, has_key).await?,
+                None => self.check(topic, key).await?,
             };
         }
-        self.tables.insert(topic.to_owned(), Table { has_key, policy });
+        self.tables.insert(topic.to_owned(), Table { key, policy, checked_at: Instant::now() });
         Ok(())
     }
 
@@ -138,58 +176,82 @@ impl TableTopics {
         }
     }
 
-    /// Returns the topic's policy. If its table has a key, it first compacts a topic that would lose rows.
-    async fn check(&self, topic: &str, has_key: bool) -> Result<Policy> {
+    /// Returns the topic's policy. If a key identifies a row, it first compacts a topic that would lose rows.
+    async fn check(&self, topic: &str, key: TableKey) -> Result<Policy> {
         let partitions = match partition_count(&self.admin, topic).await {
             Ok(Some(partitions)) => partitions,
             Err(error) if error.kind == ErrorKind::Retriable => return Err(error),
             // The table's first record reports a denial or an invalid name.
             Ok(None) | Err(_) => return Ok(Policy::Missing),
         };
-        let described = self.admin.describe_configs([ConfigResource::topic(topic)], Default::default()).await;
-        let entries = match described.into_values().next().transpose() {
-            Ok(entries) => entries.unwrap_or_default(),
-            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
-                if has_key {
-                    self.report_denial(topic).await;
-                }
-                return Ok(Policy::Unknown);
-            }
-            Err(error) => return Err(admin_error(&error).context(format!("cannot read the configs of {topic}"))),
+        let Some(entries) = self.describe(topic).await? else {
+            return if key == TableKey::Row { Err(self.unreadable(topic).await) } else { Ok(Policy::Unknown) };
         };
 
-        let entry = |key: &str| entries.iter().find(|entry| entry.name == key);
-        let value = |key: &str| entry(key).and_then(|entry| entry.value.clone());
-        let is_own = |key: &str| entry(key).is_some_and(|entry| entry.source == ConfigSource::DynamicTopic);
-        let policy = Policy::of(&value(POLICY).unwrap_or_default());
+        let entry = |name: &str| entries.iter().find(|entry| entry.name == name);
+        let value = |name: &str| entry(name).and_then(|entry| entry.value.clone());
+        let is_own = |name: &str| entry(name).is_some_and(|entry| entry.source == ConfigSource::DynamicTopic);
+        let policy = match is_compacted_by_worker(|name| value(name).filter(|_| is_own(name))) {
+            true => Policy::CompactedByWorker,
+            false => Policy::of(&value(POLICY).unwrap_or_default()),
+        };
         let configs = compaction(value, is_own);
-        if !has_key || configs.is_empty() {
-            self.end_expiry(topic);
-            return Ok(policy);
+        match key {
+            TableKey::Row if !configs.is_empty() => {
+                self.compact(topic, partitions, configs).await?;
+                Ok(Policy::Compacted)
+            }
+            TableKey::Unsuitable(reason) if policy == Policy::CompactedByWorker => Err(Error::failed(format!(
+                "the topic {topic} is compacted, which could remove current rows or keep deleted ones, because \
+                 {reason}; undo that, or run `vltava configs alter --topic {topic} --set {POLICY}=delete`, with \
+                 `--set retention.ms=-1` if the older rows must stay"
+            ))),
+            _ => Ok(policy),
         }
-        Ok(if self.compact(topic, partitions, configs).await? { Policy::Compacted } else { policy })
     }
 
-    /// Sets `configs` on an existing topic. If the broker rejects that, it raises a condition and returns false.
-    async fn compact(&self, topic: &str, partitions: i32, configs: BTreeMap<String, String>) -> Result<bool> {
-        let changes = Vec::from_iter(configs.into_iter().map(|(key, value)| ConfigChange::set(key, value)));
-        let alter = async |execution| {
-            let results = self.admin.alter_configs([(ConfigResource::topic(topic), changes.clone())], execution).await;
-            results.into_values().collect::<Result<(), _>>()
-        };
-        let failed = |error| admin_error(&error).context(format!("cannot compact the topic {topic}"));
-        match alter(Execution::ValidateOnly).await {
-            Ok(()) => {}
-            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
-                self.report_denial(topic).await;
-                return Ok(false);
-            }
-            Err(error) if error.code().is_some_and(|code| !code.is_retriable()) => {
-                self.report_expiry(topic, &format!("the broker does not compact it: {error}"));
-                return Ok(false);
-            }
-            Err(error) => return Err(failed(error)),
+    /// The topic's configs, or `None` if the task may not read them.
+    async fn describe(&self, topic: &str) -> Result<Option<Vec<ConfigEntry>>> {
+        let described = self.admin.describe_configs([ConfigResource::topic(topic)], Default::default()).await;
+        match described.into_values().next().transpose() {
+            Ok(entries) => Ok(Some(entries.unwrap_or_default())),
+            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => Ok(None),
+            Err(error) => Err(admin_error(&error).context(format!("cannot read the configs of {topic}"))),
         }
+    }
+
+    async fn unreadable(&self, topic: &str) -> Error {
+        let error = Error::failed(format!(
+            "retention may delete rows of the table in the topic {topic}, whose configs the connector may not read \
+             (DescribeConfigs is enough if you set the topic's {POLICY} yourself)"
+        ));
+        denial::explain_configs(error, topic, &self.admin, &self.control.monitor).await
+    }
+
+    /// Changes a topic's configs. `problem` is what happens without the change.
+    async fn alter(&self, topic: &str, changes: &[ConfigChange], execution: Execution, problem: &str) -> Result<()> {
+        let results = self.admin.alter_configs([(ConfigResource::topic(topic), changes.to_vec())], execution).await;
+        let Err(error) = results.into_values().collect::<Result<(), _>>() else { return Ok(()) };
+        let way_on =
+            format!("to let its records expire, run `vltava configs alter --topic {topic} --set {POLICY}=delete`");
+        match error.code() {
+            Some(ErrorCode::TopicAuthorizationFailed) => {
+                let error =
+                    Error::failed(format!("{problem}, and the connector may not change its configs ({way_on})"));
+                Err(denial::explain_configs(error, topic, &self.admin, &self.control.monitor).await)
+            }
+            Some(code) if !code.is_retriable() => Err(Error::failed(format!(
+                "{problem}, and the broker rejects a change of its configs: {error}; {way_on}"
+            ))),
+            _ => Err(admin_error(&error).context(format!("cannot change the configs of {topic}"))),
+        }
+    }
+
+    /// Sets `configs` on an existing topic.
+    async fn compact(&self, topic: &str, partitions: i32, configs: BTreeMap<String, String>) -> Result<()> {
+        let changes = Vec::from_iter(configs.into_iter().map(|(key, value)| ConfigChange::set(key, value)));
+        let problem = format!("retention would delete rows of the table in the topic {topic}, which is not compacted");
+        self.alter(topic, &changes, Execution::ValidateOnly, &problem).await?;
 
         // Records without a key may be in flight, and the topic is about to reject those.
         self.producer.flush().await;
@@ -198,10 +260,9 @@ impl TableTopics {
             self.outputs.report_lost_records(topic, WAS_NOT_COMPACTED);
             self.control.monitor.store_differences().await?;
         }
-        alter(Execution::Apply).await.map_err(failed)?;
+        self.alter(topic, &changes, Execution::Apply, &problem).await?;
         tracing::info!(topic, "turned on compaction for the topic of a table");
-        self.end_expiry(topic);
-        Ok(true)
+        Ok(())
     }
 
     async fn has_had_records(&self, topic: &str, partitions: i32) -> Result<bool> {
@@ -214,29 +275,17 @@ impl TableTopics {
         }
         Ok(false)
     }
-
-    async fn report_denial(&self, topic: &str) {
-        let grant = denial::grant_of_configs(topic, &self.admin).await;
-        self.report_expiry(topic, &format!("the connector may not check or set that; {grant}, and restart the task"));
-    }
-
-    fn report_expiry(&self, topic: &str, obstacle: &str) {
-        let message = format!("unless the topic is compacted, retention deletes rows of its table, and {obstacle}");
-        // No snapshot repairs this.
-        self.control.copy_differs(&retention_key(topic), None, &message);
-    }
-
-    fn end_expiry(&self, topic: &str) {
-        // Storing a removal waits for the transactions of other sources, so a needless one would delay each start.
-        let key = retention_key(topic);
-        if self.control.monitor.differences.all().contains_key(&key) {
-            self.control.resolve(&key);
-        }
-    }
 }
 
-fn retention_key(topic: &str) -> String {
-    format!("{topic} (retention)")
+/// Whether a topic has the three configs that [`compaction`] returns. `own` has those that are set for the topic.
+fn is_compacted_by_worker(own: impl Fn(&str) -> Option<String>) -> bool {
+    let lag_ms = |key: &str| own(key)?.trim().parse::<i64>().ok();
+    own(POLICY).is_some_and(|policy| policy == "compact")
+        && lag_ms(MIN_LAG).is_some_and(|min_ms| lag_ms(MAX_LAG) == Some(max_lag_ms(min_ms)))
+}
+
+fn max_lag_ms(min_lag_ms: i64) -> i64 {
+    min_lag_ms.saturating_mul(2).max(1)
 }
 
 /// The configs that replace a topic's retention by compaction. There are none if it keeps its rows already, or if its
@@ -254,7 +303,7 @@ fn compaction(value: impl Fn(&str) -> Option<String>, is_own: impl Fn(&str) -> b
         let lag_ms = if retention_ms >= 0 { retention_ms } else { WEEK_MS };
         configs.insert(MIN_LAG.to_owned(), lag_ms.to_string());
         // Otherwise a large table that seldom changes would keep the values of its deleted rows for years.
-        configs.insert(MAX_LAG.to_owned(), lag_ms.saturating_mul(2).max(1).to_string());
+        configs.insert(MAX_LAG.to_owned(), max_lag_ms(lag_ms).to_string());
     }
     configs
 }

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use connect_api::testing::TestHost;
 use connect_api::{
     Connector, ConnectorType, ConsumerRecord, Data, Delivered, Description, Error, Properties, Record, Result,
-    SinkOffsets, SinkRecord, SinkTask, SourceBatch, SourcePartition, SourceTask, Task, TaskContext, TaskHost,
+    SinkOffsets, SinkRecord, SinkTask, SourceBatch, SourcePartition, SourceTask, TableKey, Task, TaskContext, TaskHost,
     TopicPartition,
 };
 use parking_lot::Mutex;
@@ -98,7 +98,10 @@ struct TestConnector(ConnectorType, Arc<World>);
 #[async_trait]
 impl Connector for TestConnector {
     fn description(&self) -> Description {
-        Description::new(if self.0 == ConnectorType::Source { "source" } else { "sink" }, &[], Vec::new())
+        match self.0 {
+            ConnectorType::Source => Description::new("source", &[], Vec::new()),
+            ConnectorType::Sink => Description::new("sink", &["short-name"], Vec::new()),
+        }
     }
 
     fn connector_type(&self) -> ConnectorType {
@@ -110,8 +113,11 @@ impl Connector for TestConnector {
         if self.0 == ConnectorType::Sink {
             return Ok(Task::Sink(Box::new(BufferingSink { world, host, buffer: Vec::new() })));
         }
-        if context.connector.config.flag("is.table") {
-            host.declare_table_topic("lines", true);
+        match context.connector.config.text("is.table") {
+            "true" => host.declare_table_topic("lines", TableKey::Row),
+            "keyless" => host.declare_table_topic("lines", TableKey::Missing),
+            "shared" => host.declare_table_topic("lines", TableKey::Unsuitable("it is shared")),
+            _ => {}
         }
         host.set_detail("logins", json!([{ "password": "hunter2" }]));
         let offset = host.offset(&SourcePartition::new()).await?;

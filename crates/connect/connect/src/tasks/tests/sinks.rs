@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use connect_api::{CommittedOffset, Error, Properties, TopicPartition};
 use serde_json::json;
 use testkit::{eventually, eventually_eq, wait_until};
+use vltava_client::{Producer, ProducerConfig, ProducerRecord};
 
 use super::fixtures::{Rig, context, properties, text};
 use crate::offset_admin;
@@ -364,4 +365,29 @@ async fn sink_with_a_pattern_reads_a_further_topic_before_its_metadata_expires()
     rig.produce(1, &["a"]).await;
     tokio::time::sleep(std::time::Duration::from_secs(60)).await;
     assert_eq!(*rig.world.output.lock(), ["a"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn sink_under_its_short_name_skips_aborted_records() {
+    testkit::simulate();
+    let short_name = ("connector.class", "short-name");
+    for (keys, expected) in [
+        (&[short_name][..], &["a", "b"][..]),
+        (&[short_name, ("consumer.override.isolation.level", "read_uncommitted")], &["a", "aborted", "b"]),
+        (&[], &["a", "aborted", "b"]),
+    ] {
+        let rig = Rig::new(&[]).await;
+        rig.produce(1, &["a"]).await;
+        let config = properties(&[("bootstrap.servers", &rig.proxy.address().to_string()), ("transactional.id", "t")]);
+        let producer = Producer::new(ProducerConfig::from_properties(config).unwrap().0).unwrap();
+        producer.init_transactions().await.unwrap();
+        producer.begin_transaction().unwrap();
+        producer.send(ProducerRecord::to("in").value("aborted")).await.unwrap().await.unwrap();
+        producer.abort_transaction().await.unwrap();
+        rig.produce(1, &["b"]).await;
+
+        let task = rig.spawn(0, &sink(keys));
+        assert_eq!(rig.world.has_output(expected.len()).await, expected);
+        task.stop().await;
+    }
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use connect_api::Warnings;
 use connect_api::read::{END_HEADER, PART_HEADER};
+use connect_api::{TableKey, Warnings};
 
 use super::*;
 
@@ -48,7 +48,7 @@ async fn only_the_short_name_declares_topics_and_also_those_of_idle_tables() {
     fixture.crash().await;
     fixture.set(&[SHORT_NAME]);
     fixture.stream().await;
-    let expected = [("p.public.log".to_owned(), false), ("p.public.t".to_owned(), true)];
+    let expected = [("p.public.log".to_owned(), TableKey::Missing), ("p.public.t".to_owned(), TableKey::Row)];
     assert_eq!(fixture.host.stored().table_topics, expected.into());
 }
 
