@@ -6,15 +6,20 @@ use wire::create_topics_request::Topic;
 use wire::metadata_request::Topic as Asked;
 use wire::{
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, CreateTopicsRequest, FindCoordinatorRequest,
-    MetadataRequest,
+    MetadataRequest, OffsetFetchRequest, offset_fetch_request,
 };
 
-async fn broker_with_topic() -> (TestBroker, Client) {
+async fn broker_without_coordinator() -> (TestBroker, Client) {
     let broker = TestBroker::in_memory().await;
     let mut client = Client::connect(broker.address()).await;
     let topic = Topic { name: "t".into(), num_partitions: 3, replication_factor: 1, ..Default::default() };
     let created = CreateTopicsRequest { topics: vec![topic], timeout_ms: 5_000, ..Default::default() };
     assert_eq!(client.ask(7, &created).await.topics[0].error_code, 0);
+    (broker, client)
+}
+
+async fn broker_with_topic() -> (TestBroker, Client) {
+    let (broker, mut client) = broker_without_coordinator().await;
     let coordinator = FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
     assert_eq!(client.ask(4, &coordinator).await.coordinators[0].error_code, 0);
     (broker, client)
@@ -60,7 +65,7 @@ async fn offset_fetch_lists_unknown_topic_ids_last() {
     let (unknown, known) = (Uuid::from_random([7; 16]), topic_id(&mut client).await);
     let topic = |topic_id| GroupTopic { topic_id, partition_indexes: vec![0], ..Default::default() };
     let group = Group { group_id: "g".into(), topics: Some(vec![topic(unknown), topic(known)]), ..Default::default() };
-    let response = client.ask(10, &wire::OffsetFetchRequest { groups: vec![group], ..Default::default() }).await;
+    let response = client.ask(10, &OffsetFetchRequest { groups: vec![group], ..Default::default() }).await;
     let topics = response.groups[0].topics.iter().map(|it| (it.topic_id, it.partitions[0].error_code));
     assert_eq!(Vec::from_iter(topics), [(known, 0), (unknown, ErrorCode::UnknownTopicId.code())]);
 }
@@ -152,4 +157,32 @@ async fn streams_member_without_the_rack_tags_gets_a_status() {
         let status = statuses.iter().find(|it| it.status_code == 6);
         assert_eq!(status.map(|it| it.status_detail.contains("[host]")), is_reported.then_some(true), "{statuses:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn forwarded_commit_does_not_overwrite_a_later_one_of_its_connection() {
+    testkit::simulate();
+    let (broker, mut reader) = broker_without_coordinator().await;
+    let mut writer = Client::connect(broker.address()).await;
+    // Version 0 for the group g and partition 0 of t.
+    let commit = |offset: i64| {
+        let header = [0, 8, 0, 0, 0, 0, 0, 1, 0, 0];
+        let partition = [0, 1, b'g', 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 1, 0, 0, 0, 0];
+        let frame = [&header[..], &partition, &offset.to_be_bytes(), &[0, 0]].concat();
+        [&(frame.len() as i32).to_be_bytes()[..], &frame].concat()
+    };
+    let groups = vec![offset_fetch_request::Group { group_id: "g".into(), topics: None, ..Default::default() }];
+    let fetch = OffsetFetchRequest { groups, ..Default::default() };
+
+    // The first commit creates the offsets topic, and waits to retry. The second finds the coordinator ready.
+    writer.send_raw(&commit(100)).await;
+    while reader.ask(8, &fetch).await.groups[0].error_code != 0 {
+        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+    }
+    writer.send_raw(&commit(200)).await;
+    for _ in 0..2 {
+        assert!(writer.receive_raw().await.unwrap().ends_with(&[0, 0]), "the commit succeeds");
+    }
+
+    assert_eq!(reader.ask(8, &fetch).await.groups[0].topics[0].partitions[0].committed_offset, 200);
 }

@@ -23,6 +23,8 @@ pub fn start(context: &Context, group_id: &str, command: Command) -> Result<Aske
 /// `Err`, like a failure to submit.
 pub async fn ask(context: &Context, group_id: &str, command: Command) -> Result<Answer, ErrorCode> {
     if context.sent_version() == 0 && needs_forwarding(context, group_id) {
+        // A forwarded request retries on its own, so a later commit of this connection could otherwise overtake it.
+        let _postponed = context.session.postpone();
         let forwarded = Box::pin(forward(context, group_id, command)).await;
         // The client may ignore the error, so the operator must learn of it.
         return forwarded.inspect_err(|code| context.report_incompatible(Fault::NotForwarded(*code)));
