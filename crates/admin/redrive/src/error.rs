@@ -20,6 +20,11 @@ pub enum Error {
          default after 45 seconds"
     )]
     Running,
+    #[error(
+        "a redrive needs the consumer group protocol: run `vltava features upgrade group.version=1`, and keep \
+         `consumer` in the brokers' `group.coordinator.rebalance.protocols`"
+    )]
+    NoConsumerProtocol,
     #[error("{text}")]
     Progress { text: String, code: Option<ErrorCode> },
     #[error(transparent)]
@@ -28,6 +33,13 @@ pub enum Error {
     Decode(#[from] ConsumerError),
     #[error("cannot read offset {1} of {0}: check for an open transaction or a quota, and try again")]
     Unreadable(TopicPartition, Offset),
+    #[error(
+        "{0} has records that are not replicated yet, which an earlier redrive may have sent: try again when its \
+         replicas are in sync"
+    )]
+    Uncommitted(TopicPartition),
+    #[error("cannot find the log end of {0}: {1}; try again")]
+    UnknownEnd(TopicPartition, String),
     #[error("a dead letter has no valid topic, partition and offset headers")]
     NoSource,
     #[error(

@@ -7,6 +7,7 @@
 mod error;
 mod letter;
 mod lock;
+mod log_end;
 mod marks;
 mod progress;
 mod reader;

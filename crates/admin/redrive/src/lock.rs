@@ -79,6 +79,7 @@ impl Lock {
         let action = format!("cannot store the progress in the group {}", self.group);
         let (code, kind, name) = match code {
             Some(ErrorCode::UnreleasedInstanceId) => return Error::Running,
+            Some(ErrorCode::UnsupportedVersion) => return Error::NoConsumerProtocol,
             Some(code @ ErrorCode::GroupAuthorizationFailed) => (code, Group, &self.group),
             Some(code @ ErrorCode::TopicAuthorizationFailed) => (code, Topic, &self.topic),
             _ => return Error::Progress { text: format!("{action}: {cause}"), code },

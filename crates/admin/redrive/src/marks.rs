@@ -8,10 +8,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use types::{Offset, TimestampMs, TopicPartition};
 use vltava_client::AclOperation::Read;
-use vltava_client::{Admin, ConsumerRecord, Header, IsolationLevel};
+use vltava_client::{Admin, ClientConfig, ConsumerRecord, Header, IsolationLevel};
 
-use crate::Error;
 use crate::reader::Reader;
+use crate::{Error, log_end};
 
 const MARK: &str = "vltava.redrive";
 /// How far a broker's clock may be behind that of a redrive, in a topic with `LogAppendTime`. This is also the default
@@ -34,6 +34,8 @@ fn identity(record: &ConsumerRecord) -> Option<u64> {
 
 /// The marked records that a run has found.
 pub(crate) struct Marks {
+    admin: Admin,
+    client: ClientConfig,
     reader: Reader,
     /// The offset from which a partition has been read to its end, and the identities in that range.
     found: BTreeMap<TopicPartition, (Offset, BTreeSet<u64>)>,
@@ -42,10 +44,10 @@ pub(crate) struct Marks {
 }
 
 impl Marks {
-    pub(crate) fn new(admin: &Admin) -> Marks {
+    pub(crate) fn new(admin: &Admin, client: ClientConfig) -> Marks {
         // An open transaction of another producer must not hide the records behind it.
         let reader = Reader::new(admin, IsolationLevel::ReadUncommitted);
-        Marks { reader, found: BTreeMap::new(), starts: BTreeMap::new() }
+        Marks { admin: admin.clone(), client, reader, found: BTreeMap::new(), starts: BTreeMap::new() }
     }
 
     /// Whether a redrive has sent this marked record at `since_ms` or later. It cannot be before the offset `first`.
@@ -56,6 +58,12 @@ impl Marks {
         first: Offset,
         since_ms: TimestampMs,
     ) -> Result<bool, Error> {
+        // A search by time also ends at the high watermark, so this comes first.
+        if !self.found.contains_key(target) {
+            let end = log_end::committed(&self.admin, &self.client, &self.reader, target).await?;
+            self.found.insert(target.clone(), (end, BTreeSet::new()));
+        }
+
         let failed = |error| Error::of_topic(target, error, Read, &target.topic);
         let key = (target.clone(), since_ms);
         if !self.starts.contains_key(&key) {
@@ -64,11 +72,7 @@ impl Marks {
         }
         let start = self.starts[&key].max(first);
 
-        if !self.found.contains_key(target) {
-            let end = self.reader.offsets(target).await.map_err(failed)?.end;
-            self.found.insert(target.clone(), (end, BTreeSet::new()));
-        }
-        let (read_from, identities) = self.found.get_mut(target).expect("it was just inserted");
+        let (read_from, identities) = self.found.get_mut(target).expect("it was inserted above");
         let mut next = start;
         while let Some(stored) = self.reader.first(target, next..*read_from).await? {
             identities.extend(identity(&stored));

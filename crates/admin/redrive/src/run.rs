@@ -132,6 +132,7 @@ pub async fn run(
         None => dead_letter_topic(admin, &options.group).await?.ok_or(Error::NoTopic)?,
     };
     let sender = Sender::new(producer.clone())?;
+    let marks = Marks::new(admin, producer.client.clone());
     // A missing topic or permission has a clearer error here than in the group's protocol.
     let partitions = pending(admin, &options.group, &topic).await?;
     let lock = match options.execute {
@@ -144,7 +145,7 @@ pub async fn run(
         on_skip,
         sender,
         lock,
-        marks: Marks::new(admin),
+        marks,
         letters: Reader::new(admin, ReadCommitted),
         originals: Reader::new(admin, ReadCommitted),
         seen: BTreeSet::new(),

@@ -285,3 +285,39 @@ async fn redrive_compresses_keeps_its_progress_and_passes_one_record() {
     assert!(operator.run("vltava groups redrive workers --execute").contains("no records to send"));
     operator.wait_for_records("jobs", 9).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn redrive_finds_a_sent_record_that_was_not_replicated_yet() {
+    let mut cluster = TestCluster::separate(1, 2).start().await;
+    let operator = Operator::of(cluster.address(1));
+    let single = "--replica-assignment 1";
+    operator.run(&format!("vltava topics create __share_group_state {single} && {CREATE_DLQ} {single}"));
+    operator.run(&format!("vltava topics create __consumer_offsets {single} --config cleanup.policy=compact"));
+    operator
+        .change(&cluster, "vltava topics create jobs --replica-assignment 1:2 --config min.insync.replicas=2")
+        .await;
+    operator.configure("share.auto.offset.reset=earliest --set errors.deadletterqueue.topic.name=dlq.jobs");
+    cluster.await_metadata().await;
+    operator.reject_a_job();
+    operator.wait_for_records("dlq.jobs", 1).await;
+
+    cluster.stop(2).await;
+    let failed = operator.try_run("vltava groups redrive workers --execute -X retries=1");
+    assert!(String::from_utf8_lossy(&failed.stderr).contains("NOT_ENOUGH_REPLICAS"), "{failed:?}");
+    // This stands for a send of that run which has reached the leader before the ISR shrank.
+    operator.run("echo job | vltava produce jobs --header vltava.redrive=workers:0 -X acks=1");
+    let count = async || operator.try_run("vltava groups redrive workers --timeout-ms 1000").stderr;
+    wait_until("the next run stops", count, |text| String::from_utf8_lossy(text).contains("not replicated yet")).await;
+
+    cluster.start(&[2]).await;
+    operator.wait_for_records("jobs", 2).await;
+    assert!(operator.run("vltava groups redrive workers --execute").contains("no records to send"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn redrive_names_the_feature_that_it_needs() {
+    let (_node, operator) = queue().await;
+    operator.run(&format!("{CREATE_DLQ} && vltava features downgrade group.version=0"));
+    let output = operator.try_run("vltava groups redrive workers --execute");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("features upgrade group.version=1"), "{output:?}");
+}
