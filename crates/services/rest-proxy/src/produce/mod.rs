@@ -103,6 +103,8 @@ struct InFlight {
     /// The records' part of the memory budget. It lasts until the producer has finished with them, even if the caller
     /// has left.
     charge: Charge,
+    /// The deliveries that were reported as unknown, and their charge. The producer still has those records.
+    abandoned: Option<(Vec<Delivery>, Charge)>,
     /// An error that concerns all records, such as a full buffer or missing metadata. The producer waits for
     /// `max.block.ms` before it returns one, so later records do not try again.
     failure: Option<Error>,
@@ -115,7 +117,7 @@ struct InFlight {
 impl InFlight {
     fn new(clients: Arc<Clients>, monitor: Arc<Monitor>, charge: Charge, records: usize) -> InFlight {
         let results = VecDeque::with_capacity(records);
-        InFlight { clients, monitor, results, charge, failure: None, partitions: None, written: 0 }
+        InFlight { clients, monitor, results, charge, abandoned: None, failure: None, partitions: None, written: 0 }
     }
 
     /// Sends the drafts in order, and queues their results. It fails only if the producer has no buffer space for the
@@ -213,15 +215,23 @@ impl InFlight {
 
     /// Waits for the next result. `None` after the last.
     async fn next(&mut self) -> Option<Result<RecordMetadata>> {
-        let result = match self.results.front_mut()? {
+        let finished = match self.results.front_mut()? {
             Ok(delivery) => tokio::select! {
                 biased;
-                result = delivery => result.map_err(|cause| self.failed(&cause)),
-                error = rejected_login(&self.clients, self.failure.as_ref()) => Err(self.failure.insert(error).clone()),
+                result = delivery => Some(result.map_err(|cause| self.failed(&cause))),
+                () = rejected_login(&self.clients, self.abandoned.is_some()) => None,
             },
-            Err(error) => Err(error.clone()),
+            Err(error) => Some(Err(error.clone())),
         };
-        self.results.pop_front();
+        let delivery = self.results.pop_front()?;
+        let result = finished.unwrap_or_else(|| {
+            self.abandoned.get_or_insert_with(|| (Vec::new(), self.charge.take())).0.extend(delivery);
+            // A 401 would claim that the record is not stored. The caller's next request gets that.
+            Err(Code::Retriable.with(
+                "the brokers no longer accept the credentials. The result is unknown: the record may be stored, so \
+                 sending it again can duplicate it",
+            ))
+        });
         match result {
             Ok(_) => self.written += 1,
             Err(_) => self.monitor.counters.failed.add(1),
@@ -231,18 +241,20 @@ impl InFlight {
 }
 
 /// Completes when a broker rejects the credentials, as after their user was deleted. A producer would retry its batches
-/// until `delivery.timeout.ms`. `known` is an error of the request's earlier records.
-async fn rejected_login(clients: &Clients, known: Option<&Error>) -> Error {
-    if let Some(error) = known.filter(|error| error.is(Code::Unauthenticated)) {
-        return error.clone();
+/// until `delivery.timeout.ms`. `is_known` means that an earlier record of the request has seen the rejection.
+async fn rejected_login(clients: &Clients, is_known: bool) {
+    if is_known {
+        return;
     }
     loop {
         tokio::time::sleep(LOGIN_CHECK_INTERVAL).await;
+        // The producer's own connections decide, because they stay open after a change of the password.
+        let admin = clients.producer.admin();
         let include_fenced = false;
-        let error = Box::pin(clients.admin.describe_cluster(include_fenced)).await.err().map(Error::from);
-        if let Some(error) = error.filter(|error| error.is(Code::Unauthenticated)) {
+        let error = Box::pin(admin.describe_cluster(include_fenced)).await.err().map(Error::from);
+        if error.is_some_and(|error| error.is(Code::Unauthenticated)) {
             clients.is_broken.store(true, Ordering::Relaxed);
-            return error;
+            return;
         }
     }
 }
@@ -250,17 +262,18 @@ async fn rejected_login(clients: &Clients, known: Option<&Error>) -> Error {
 impl Drop for InFlight {
     fn drop(&mut self) {
         self.monitor.counters.produced.add(self.written);
-        if self.results.is_empty() {
+        if self.results.is_empty() && self.abandoned.is_none() {
             return;
         }
         // The producer still holds records, so a task keeps the clients and the charge until their deliveries end.
         // Without a runtime, nothing is delivered any more.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let results = std::mem::take(&mut self.results);
-        let held = (self.clients.clone(), self.charge.take());
+        let (abandoned, abandoned_charge) = self.abandoned.take().unzip();
+        let held = (self.clients.clone(), self.charge.take(), abandoned_charge);
         runtime.spawn(async move {
-            for delivery in results.into_iter().flatten() {
-                // The caller has disconnected, so the result is not needed.
+            for delivery in abandoned.into_iter().flatten().chain(results.into_iter().flatten()) {
+                // No caller waits for the result.
                 let _ = delivery.await;
             }
             drop(held);

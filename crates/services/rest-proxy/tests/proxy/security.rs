@@ -175,6 +175,30 @@ async fn instance_takes_its_callers_new_password() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn record_that_the_producer_has_is_unknown_after_its_user_was_deleted() {
+    const ONE: &str = r#"{"records": [{"value": 7}]}"#;
+    let broker = TestBroker::secured_with(&BROKER_KEYS).await;
+    let admin = Admin::new(AdminConfig::from_properties(client_keys(&broker, "")).unwrap().0).unwrap();
+    admin.create_topics([vltava_client::NewTopic::new("t", 1, 1)], Default::default()).await;
+    broker.allow("carol", Operation::Write, ResourceType::Topic, "t").await;
+    let keys = [("http.authentication.sasl.mechanism", "SCRAM-SHA-256"), ("http.authentication.cache.ms", "600000")];
+    let (_proxy, api) = start_secured(&broker, &keys).await;
+    let alter = async |change: ScramChange| {
+        admin.alter_scram_credentials([("carol".to_owned(), change)]).await.into_values().for_each(Result::unwrap);
+    };
+    alter(ScramChange::Set { mechanism: ScramMechanism::Sha256, password: "one".into(), iterations: None }).await;
+    let carol = api.password("carol", "one");
+    until_allowed(&carol, "POST /topics/t", ONE).await;
+
+    alter(ScramChange::Delete(ScramMechanism::Sha256)).await;
+    let write = async || carol.call("POST /topics/t", ONE).await.json["offsets"][0].clone();
+    let failed =
+        testkit::wait_until("a write fails", write, |result| result["offset"].as_i64().is_none_or(|it| it < 0)).await;
+    assert_eq!(failed["error_code"], 50003, "{failed}");
+    assert_eq!(carol.call("POST /topics/t", ONE).await.status, 401);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn instance_that_keeps_its_credentials_recovers_from_a_rejection() {
     let provider = IdentityProvider::start().await;
     let keys = [("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,OAUTHBEARER"), SHORT_SCRAM_SESSIONS];
