@@ -1,8 +1,17 @@
 //! Issues the certificates of TLS users with the clients CA.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 pub(crate) use issuer::SECONDS_PER_DAY;
 use issuer::{Authority, IssuerError, Purpose, Request, RevocationList, Serial};
 use p12_keystore::{KeyStore, KeyStoreEntry, PrivateKey, PrivateKeyChain};
+use tls::rustls::RootCertStore;
+use tls::rustls::crypto::aws_lc_rs::default_provider;
+use tls::rustls::pki_types::{CertificateDer, UnixTime};
+use tls::rustls::server::WebPkiClientVerifier;
 
 /// A certificate is valid from this long ago, because a broker's clock may be behind.
 const CLOCK_SKEW_SECONDS: i64 = 300;
@@ -10,6 +19,8 @@ const CLOCK_SKEW_SECONDS: i64 = 300;
 const MAX_NAME_LENGTH: usize = 64;
 /// The password is random and is in the same Secret as the key store, so more rounds add no security.
 const KEY_STORE_ROUNDS: u32 = 2048;
+/// This many bytes at the end of a public key tell it from the other keys of the clients CA.
+const KEY_ID_BYTES: usize = 24;
 
 /// The CA that signs users' certificates.
 pub(crate) struct ClientsCa {
@@ -59,11 +70,43 @@ impl ClientsCa {
         Ok(Issued { key_pem: issued.key_pem, certificate_pem: issued.certificate_pem, key_store })
     }
 
+    /// Whether `ca.key` is the key with this id, from [`signer`].
+    pub(crate) fn has_key(&self, id: &str) -> bool {
+        key_id(&self.authority.certificate().into()).is_some_and(|own| own == id)
+    }
+
+    /// Whether `ca.crt` has a certificate for the key with this id.
+    pub(crate) fn trusts_key(&self, id: &str) -> bool {
+        let chain = tls::store::roots_of_pem(&self.pem).unwrap_or_default();
+        chain.iter().filter_map(key_id).any(|trusted| trusted == id)
+    }
+
     /// Signs a list of exactly these certificates.
     pub(crate) fn revocation_list(&self, revoked: &[Serial], now: i64) -> Result<RevocationList, String> {
         let no_earlier_list = None;
         self.authority.revoke(no_earlier_list, revoked, now).map_err(explain)
     }
+}
+
+/// The id of the key in `ca_pem` that has signed a user's certificate, which `expires` at that time.
+pub(crate) fn signer(certificate: &CertificateDer<'_>, expires: i64, ca_pem: &[u8]) -> Option<String> {
+    let while_valid = UnixTime::since_unix_epoch(Duration::from_secs(expires.try_into().ok()?));
+    tls::store::roots_of_pem(ca_pem).ok()?.iter().find_map(|ca| {
+        let verifier = WebPkiClientVerifier::builder_with_provider(store_of(ca)?.into(), Arc::new(default_provider()));
+        verifier.build().ok()?.verify_client_cert(certificate, &[], while_valid).ok()?;
+        key_id(ca)
+    })
+}
+
+/// Unlike a subject key identifier, every CA has this id.
+fn key_id(ca: &CertificateDer<'_>) -> Option<String> {
+    let key = store_of(ca)?.roots.pop()?.subject_public_key_info;
+    key.last_chunk::<KEY_ID_BYTES>().map(|end| STANDARD.encode(end))
+}
+
+fn store_of(ca: &CertificateDer<'_>) -> Option<RootCertStore> {
+    let mut store = RootCertStore::empty();
+    store.add(ca.clone()).ok().map(|()| store)
 }
 
 /// The error with the names of the Secret's entries.

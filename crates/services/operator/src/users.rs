@@ -9,7 +9,7 @@
 use manifests::{Authentication, Password, User};
 use reqwest::Method;
 use serde_json::{Value, json};
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::Settings;
 use crate::certificates::ClientsCa;
@@ -143,6 +143,7 @@ impl<'a> Secrets<'a> {
         if let Some(after) = &after {
             self.revocations().await?.record(username, after);
             self.save_changed_revocations().await?;
+            outcome.warnings.extend(self.revocation_warning(|owner| owner == username));
         }
         Ok(())
     }
@@ -176,7 +177,17 @@ impl<'a> Secrets<'a> {
             return Ok(());
         }
         revocations.revoke(is_removed);
-        self.save_revocations().await
+        self.save_revocations().await?;
+        // A removed user has no status that could show this.
+        if let Some(warning) = self.revocation_warning(|_| true) {
+            warn!("{warning}");
+        }
+        Ok(())
+    }
+
+    /// `None` also if the revocations or the CA have not been read.
+    fn revocation_warning(&self, is_selected: impl Fn(&str) -> bool) -> Option<String> {
+        self.revocations.as_ref()?.warning(self.ca.as_ref()?.as_ref().ok()?, is_selected)
     }
 
     async fn revocations(&mut self) -> Result<&mut Revocations, Failure> {
