@@ -337,15 +337,12 @@ fn is_connect_bookkeeping(topic: &str) -> bool {
 /// Reports the source connectors, whose stored offsets may be ahead of their restored topics.
 fn describe_sources(restored: &Restored, report: &mut Report) {
     let mut sources = Vec::new();
-    for (name, repairs) in &restored.source_connectors {
-        // `repairs` is the connector's `auto.repair`. A condition is a named problem that Vltava reports to the
-        // operator.
-        let next = match repairs {
-            true => "it reads its tables again by itself",
-            false => "it raises a condition, whose remedy `vltava cluster health` shows",
-        };
-        report.line(format!("source connector {name}: its topics may lack its last records; {next}"));
-        sources.push(json!({ "name": name, "auto_repair": repairs }));
+    for name in &restored.source_connectors {
+        report.line(format!(
+            "source connector {name}: its topics may lack its last records; unless `auto.repair` reads its tables \
+             again, `vltava cluster health` shows the remedy"
+        ));
+        sources.push(json!({ "name": name }));
     }
     report.set("source_connectors", sources);
 }

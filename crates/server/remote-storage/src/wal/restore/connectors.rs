@@ -1,7 +1,7 @@
 //! Finds the source connectors in the backup of Connect's config topic. After a restore, their stored offsets may be
 //! ahead of the last records that they have written, which the backup may lack.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use batch::{Batches, Records};
@@ -18,9 +18,8 @@ use crate::wal::survey::Inventory;
 /// Further connectors of one topic are not named.
 const MAX_CONNECTORS: usize = 10_000;
 
-/// The source connectors by name, each with whether `auto.repair` is on, with which it reads its tables again by
-/// itself.
-pub(super) type Sources = BTreeMap<String, bool>;
+/// The names of the source connectors.
+pub(super) type Sources = BTreeSet<String>;
 
 /// Replays the topic's only partition, whose objects `inventory` lists. The restore reports a missing or corrupt object
 /// by itself, so this skips it: `if_readable` gives `None`.
@@ -78,13 +77,8 @@ fn apply(sources: &mut Sources, key: &[u8], value: Option<&[u8]>) {
     let names_topics = !text("topics").is_empty() || !text("topics.regex").is_empty();
     let class = text("connector.class");
     let is_source = !names_topics || class.rsplit('.').next().is_some_and(|name| name.contains("source"));
-    // This is the default of change capture's `auto.repair`.
-    let is_on_by_default = ["postgres", "mysql", "mariadb"].contains(&class.as_str())
-        && ["", "initial", "always", "when_needed"].contains(&text("snapshot.mode").as_str())
-        && ["", "none", "t"].contains(&text("skipped.operations").as_str());
-    let repairs = text("auto.repair") == "true" || text("auto.repair").is_empty() && is_on_by_default;
     if is_source && sources.len() < MAX_CONNECTORS {
-        sources.insert(name.to_owned(), repairs);
+        sources.insert(name.to_owned());
     }
 }
 
@@ -109,7 +103,6 @@ mod tests {
             apply(&mut sources, format!("connector-{name}").as_bytes(), value.as_deref().map(str::as_bytes));
         }
         apply(&mut sources, b"task-lines-0", Some(b"{}"));
-        let found = Vec::from_iter(sources.iter().map(|(name, repairs)| (name.as_str(), *repairs)));
-        assert_eq!(found, [("copy", false), ("lines", false), ("shop", true)]);
+        assert_eq!(Vec::from_iter(sources), ["copy", "lines", "shop"]);
     }
 }

@@ -21,9 +21,9 @@ pub struct Restored {
     pub share_offsets: usize,
     /// The state that does not return, each with its effect on applications.
     pub not_carried: Vec<String>,
-    /// The source connectors, whose topics may lack the last records before their offsets. The value says whether one
-    /// has `auto.repair=true`. Only the first node of a restore reads them.
-    pub source_connectors: BTreeMap<String, bool>,
+    /// The source connectors, whose topics may lack the last records before their offsets. Only the first node of a
+    /// restore reads them.
+    pub source_connectors: BTreeSet<String>,
     /// The brokers that hold replicas in the new cluster.
     pub brokers: BTreeSet<NodeId>,
     /// What is corrupt or missing, beside the gaps.
