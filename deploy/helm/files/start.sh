@@ -49,7 +49,15 @@ update_key_store() {
 # the first is an empty one, of a CA that does not exist.
 update_revocations() {
   local lists=(-)
-  if [[ -n $own_lists ]]; then lists+=("$own_lists"); fi
+  if [[ -n $own_lists ]]; then
+    # The empty list would hide this. With an unusable file, the node keeps its lists and reports it, or does not start.
+    if ! grep -q 'BEGIN X509 CRL' "$own_lists"; then
+      echo "vltava.ssl.crl.location: $own_lists is missing, or has no PEM block X509 CRL" >&2
+      : >/run/vltava/crl.pem
+      return
+    fi
+    lists+=("$own_lists")
+  fi
   if [[ -f /etc/vltava-revocations/crl.pem ]]; then lists+=(/etc/vltava-revocations/crl.pem); fi
   # `awk 1` ends each file with a line break.
   echo "-----BEGIN X509 CRL-----
