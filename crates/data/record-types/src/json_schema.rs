@@ -16,7 +16,7 @@ pub(crate) fn shape(text: &str) -> Shape {
 
 /// The shape of a JSON Schema with the types that its columns in a table have. `text` is the schema. A string with the
 /// format `date-time` or `date` is such a time. A union of numbers and strings, such as Pydantic's `Decimal`, is a string,
-/// which holds both exactly.
+/// which holds both exactly. It keeps its alternatives, which tell it from a plain string.
 pub fn with_column_types(shape: &Shape, text: &str) -> Shape {
     let has_formats = true;
     retyped(shape, &map(text, has_formats))
@@ -36,7 +36,6 @@ fn retyped(shape: &Shape, formatted: &Shape) -> Shape {
         |kind| matches!(kind, Some(Kind::Int | Kind::Long | Kind::Float | Kind::Double | Kind::String));
     if kinds().any(|kind| kind == Some(Kind::String)) && kinds().all(is_number_or_text) {
         result.kind = Some(Kind::String);
-        result.alternatives.clear();
     }
     // The flag lets a table keep the string column that an earlier release has given the field.
     match (shape.kind, formatted.kind) {

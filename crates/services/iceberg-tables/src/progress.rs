@@ -150,6 +150,13 @@ impl Doubts {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position(pub(crate) i64, pub(crate) Option<i32>);
 
+/// A table with a row for each key starts from the whole log, because a key's last record can be of any age. An adopted
+/// table that had rows already has the older keys.
+pub(crate) fn needs_whole_log(table: &Table) -> bool {
+    Mode::of(table).is_some_and(|mode| mode != Mode::Append)
+        && !table.metadata.properties.contains_key(ADOPTED_ROWS_PROPERTY)
+}
+
 impl Progress {
     /// That of a table without a commit, which starts at the log's start.
     pub(crate) fn initial(topic: &Topic, now_ms: i64) -> Progress {
@@ -190,11 +197,11 @@ impl Progress {
         }
     }
 
-    /// Like [`Progress::initial`], but a table with a row for each key needs the whole log, because a key's last record
-    /// can be of any age. If retention has deleted records, it has an obstacle.
-    pub(crate) fn before_first_commit(topic: &Topic, mode: Option<Mode>, now_ms: i64) -> Progress {
+    /// Like [`Progress::initial`], but a table that [needs the whole log](needs_whole_log) has an obstacle if retention
+    /// has deleted records.
+    pub(crate) fn before_first_commit(topic: &Topic, needs_whole_log: bool, now_ms: i64) -> Progress {
         let mut progress = Progress::initial(topic, now_ms);
-        if mode.is_some_and(|mode| mode != Mode::Append) {
+        if needs_whole_log {
             progress.positions.fill(Position::default());
         }
         progress
@@ -373,8 +380,9 @@ impl Progress {
         let Position(offset, epoch) = self.positions.get(partition).copied().unwrap_or_default();
         if offset < log.start && self.commit.is_empty() {
             return Some(format!(
-                "{CUT} would lack the keys that have not changed since; accept that with `vltava tables resume {}`, and \
-                 then have the source send all its rows again, as `vltava connect snapshot` does for a captured table",
+                "{CUT} would lack the keys that have not changed since. If the source has sent all its rows again after \
+                 that, `vltava tables resume {}` is enough. Otherwise run it too, and then have the source send them, \
+                 as `vltava connect snapshot` does for a captured table",
                 topic.name
             ));
         }

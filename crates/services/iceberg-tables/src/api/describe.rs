@@ -16,7 +16,7 @@ use super::manage::table_name;
 use crate::Shared;
 use crate::error::Result;
 use crate::options::{ADOPTED_PROPERTY, Mode, topic_of};
-use crate::progress::Progress;
+use crate::progress::{Progress, needs_whole_log};
 use crate::rows::{KafkaColumn, check_schema, kafka_field};
 use crate::topics::{Topic, describe_logs};
 
@@ -52,6 +52,7 @@ struct Stored {
     progress: Option<Progress>,
     columns: Vec<Value>,
     mode: Option<Mode>,
+    needs_whole_log: bool,
     /// The topic that it belongs to.
     topic: Option<String>,
     /// The names of the partition transforms. `None` for a table that was created in advance.
@@ -111,6 +112,7 @@ impl Stored {
             progress: Progress::of(table)?,
             columns,
             mode: Mode::of(table),
+            needs_whole_log: needs_whole_log(table),
             topic: Some(topic_of(table).to_owned()),
             transforms: spec.map(|spec| spec.fields.iter().map(|field| field.transform.clone()).collect()),
             ..Stored::default()
@@ -166,7 +168,7 @@ impl Stored {
         let obstacle = topic.and_then(|topic| match &self.progress {
             Some(progress) => progress.obstacle(topic),
             // The time does not affect the obstacle.
-            None => Progress::before_first_commit(topic, self.mode, 0).obstacle(topic),
+            None => Progress::before_first_commit(topic, self.needs_whole_log, 0).obstacle(topic),
         });
         // A table that cannot be loaded cannot be written either, unless the load has only missed this request's
         // deadline.

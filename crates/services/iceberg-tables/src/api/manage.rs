@@ -8,7 +8,7 @@ use crate::Shared;
 use crate::error::{Error, Result};
 use crate::lake::{Lake, MAX_COMMIT_ATTEMPTS};
 use crate::options::{Mode, TOPIC_PROPERTY, has_rows, topic_of};
-use crate::progress::Progress;
+use crate::progress::{Progress, needs_whole_log};
 use crate::topics::is_standby;
 
 /// The name of a topic's table. Without the topic, only the tables know which one that is.
@@ -49,13 +49,13 @@ pub(super) async fn resume(shared: &Shared, name: &str) -> Result<Option<Vec<Str
     let accepted = retried(&shared.lake, || async {
         let Some(table) = shared.lake.catalog.load(&table_name).await? else { return Ok(None) };
         // This fails unless the service writes the table from this topic.
-        let mode = Mode::for_topic(&table, name).ok_or_else(|| not_own(&table))?;
+        Mode::for_topic(&table, name).ok_or_else(|| not_own(&table))?;
 
         // This describes the topic with the offsets of its logs. It follows the load, because the table's offsets could
         // otherwise be beyond the described ends, which would look like an obstacle.
         let gone = || Error::Stopped(format!("the topic {name} does not exist, so its table has nothing to resume"));
         let topic = shared.describe_whole(name).await?.ok_or_else(gone)?;
-        let unstarted = || Progress::before_first_commit(&topic, Some(mode), shared.lake.clock.now_ms());
+        let unstarted = || Progress::before_first_commit(&topic, needs_whole_log(&table), shared.lake.clock.now_ms());
         let progress = Progress::of(&table)?.unwrap_or_else(unstarted);
         // After a mirror's switch to another cluster, only that cluster may change the table.
         progress.check_not_moved(&topic)?;

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use iceberg::{Field, Kind};
 
 use super::chosen::Layout;
+use super::convert::is_numeric;
 use super::evolve::SchemaChange;
+use super::joins::item_of;
 use super::renames::{PresentNames, present_name};
 use super::sources;
 use crate::values::{Shape, VALUE_COLUMN};
@@ -24,6 +26,8 @@ pub(super) struct Binding {
     pub(super) unbound: Vec<usize>,
     /// The struct that wraps a top-level shape which is not a struct itself.
     pub(super) wrapper: Option<Shape>,
+    /// In the root's binding, the ids of the string columns that also take the numbers of a JSON Schema's union.
+    pub(super) union_ids: Vec<i32>,
 }
 
 /// What a binding depends on, besides the shape and the schema.
@@ -62,6 +66,8 @@ pub(super) struct Binder<'a> {
     pub(super) empty_columns: &'a BTreeSet<i32>,
     /// The changes of the schema with which more of the shape would have columns.
     pub(super) changes: Vec<SchemaChange>,
+    /// See [`Binding::union_ids`].
+    pub(super) union_ids: Vec<i32>,
 }
 
 impl Binder<'_> {
@@ -107,8 +113,13 @@ impl Binder<'_> {
             columns.retain(|column| !std::mem::replace(&mut is_taken[*column], true));
             self.follow_aliases(parent, member);
 
+            // A field that has a column for its numbers keeps them there, or its sums would stop growing.
+            let has_numbers = columns.iter().any(|column| is_numeric(item_of(&parent.children[*column]).kind));
             let chosen = self.choose(parent, member, columns);
             if let Some((column, way)) = chosen {
+                if is_text_union(member) && !has_numbers {
+                    self.union_ids.push(item_of(&parent.children[column]).id);
+                }
                 binding.sources[column] = Some((index, self.bind(&parent.children[column], member, way)));
             } else {
                 binding.unbound.push(index);
@@ -183,8 +194,9 @@ impl Binder<'_> {
         if let Some(text) = columns.iter().find(|index| is_beyond && self.fits(column(index), &wanted, Way::Same)) {
             return Some((*text, Way::Converted));
         }
-        // A union in JSON needs a column for each of its types.
-        let alternatives = wanted.alternatives.iter().filter(|_| self.terms.is_json).map(|alternative| &**alternative);
+        // A union in JSON needs a column for each of its types, unless one type holds them all.
+        let needs_several = self.terms.is_json && wanted.kind.is_none();
+        let alternatives = wanted.alternatives.iter().filter(|_| needs_several).map(|alternative| &**alternative);
         for shape in alternatives.chain([&wanted]) {
             let Some(field) = field_for(shape) else { continue };
             let field = Field { name: member.name.clone(), ..field };
@@ -232,6 +244,14 @@ impl Binder<'_> {
                 Binding::default()
             }
         }
+    }
+}
+
+/// Whether the shape, or the item of a list or a map, is a union of numbers and strings.
+fn is_text_union(shape: &Shape) -> bool {
+    match (shape.kind, shape.children.last()) {
+        (Some(Kind::List | Kind::Map), Some(item)) => is_text_union(item),
+        (kind, _) => kind == Some(Kind::String) && !shape.alternatives.is_empty(),
     }
 }
 

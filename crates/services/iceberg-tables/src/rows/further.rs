@@ -134,5 +134,6 @@ fn allows(mut shape: &Shape, path: &[&Field], found: JsonType) -> bool {
             return false;
         }
     }
-    shape.kind.is_none_or(|kind| JsonType::of(kind) == found)
+    let has_type = |shape: &Shape| shape.kind.is_none_or(|kind| JsonType::of(kind) == found);
+    has_type(shape) || shape.alternatives.iter().any(|alternative| has_type(alternative))
 }

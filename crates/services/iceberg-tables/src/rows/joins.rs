@@ -219,7 +219,7 @@ fn common_kind(kinds: &[Kind]) -> Kind {
 }
 
 /// The column itself, or the innermost element or value of its lists and maps.
-fn item_of(column: &Field) -> &Field {
+pub(super) fn item_of(column: &Field) -> &Field {
     match (column.kind, column.children.last()) {
         (Kind::List | Kind::Map, Some(item)) => item_of(item),
         _ => column,

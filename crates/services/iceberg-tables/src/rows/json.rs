@@ -135,7 +135,7 @@ impl Row<'_> {
         self.layout.is_chosen(field.id)
             || (self.is_replayed && !self.has_schema)
             || (field.kind == Kind::String && self.is_valid_mixed_list(text))
-            || (field.kind == Kind::String && self.has_schema && matches!(text.as_bytes(), [b'-' | b'0'..=b'9', ..]))
+            || (self.union_ids.contains(&field.id) && matches!(text.as_bytes(), [b'-' | b'0'..=b'9', ..]))
     }
 
     /// No list can hold the elements of a tuple such as `["a", 1]`, so it becomes JSON text.

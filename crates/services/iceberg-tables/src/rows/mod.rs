@@ -234,6 +234,8 @@ struct Row<'a> {
     is_replayed: bool,
     has_valid_types: bool,
     has_schema: bool,
+    /// See [`Binding::union_ids`].
+    union_ids: &'a [i32],
     has_former_types: bool,
     /// The nulls and list items so far.
     entries: usize,
@@ -263,6 +265,7 @@ impl<'a> Row<'a> {
             is_replayed: false,
             has_valid_types: false,
             has_schema: false,
+            union_ids: &[],
             has_former_types: false,
             entries: 0,
             misfit: None,
@@ -498,6 +501,7 @@ impl Rows {
                 is_replayed: self.is_replayed,
                 has_valid_types: self.has_valid_types && shape.is_none(),
                 has_schema: shape.is_some(),
+                union_ids: binding.as_ref().map_or(&[], |binding| &binding.union_ids[..]),
                 has_former_types: !self.former_types.is_empty(),
                 ..Row::new(&mut self.batch.columns, &mut self.seen, &self.layout, root.children[self.kafka].id)
             };
@@ -597,12 +601,17 @@ impl Rows {
 
         let mut rounds_left = MAX_BINDING_ROUNDS;
         let binding = loop {
-            let mut binder =
-                Binder { layout: &self.layout, terms, empty_columns: &self.empty_columns, changes: Vec::new() };
+            let mut binder = Binder {
+                layout: &self.layout,
+                terms,
+                empty_columns: &self.empty_columns,
+                changes: Vec::new(),
+                union_ids: Vec::new(),
+            };
             let binding = binder.bind_root(self.schema.root(), shape);
-            let changes = binder.changes;
+            let Binder { changes, union_ids, .. } = binder;
             if rounds_left == 0 || !self.evolve(changes)? {
-                break Arc::new(binding);
+                break Arc::new(Binding { union_ids, ..binding });
             }
             rounds_left -= 1;
         };

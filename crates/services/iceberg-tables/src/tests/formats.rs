@@ -204,6 +204,34 @@ async fn json_schema_gives_each_type_of_a_union_a_column() {
 }
 
 #[tokio::test]
+async fn string_column_takes_no_numbers_of_a_field_that_has_a_number_column() {
+    let schema = |kind: Value| json!({"type": "object", "properties": {"v": kind}}).to_string();
+    let schemas = [schema(json!({})), schema(json!({"anyOf": [{"type": "number"}, {"type": "string"}]}))];
+    let value = |id: i32, text: &str| framed(id, format!(r#"{{"v":{text}}}"#).as_bytes());
+    for (first, numbers) in [(["10", r#""n/a""#], "v"), ([r#""n/a""#, "10"], "v_double")] {
+        for id in [1, 2] {
+            let world = world(SchemaType::Json, &schemas).await;
+            world.commit_values(first.map(|text| value(1, text))).await;
+            world.commit_values([value(id, "1"), value(id, "10.5")]).await;
+            let rows = world.rows().await;
+            let sum: f64 = rows.iter().filter_map(|(row, _)| row[numbers].as_f64()).sum();
+            assert_eq!(sum, 21.5, "schema {id}: {rows:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_a_union_turns_numbers_into_text() {
+    let union = json!({"anyOf": [{"type": "number"}, {"type": "string"}]});
+    let properties = json!({"list": {"type": "array", "items": union}, "name": {"type": "string"}});
+    let world = world(SchemaType::Json, &[json!({"type": "object", "properties": properties}).to_string()]).await;
+    world.commit_values([framed(1, br#"{"list":[1.50,"2"]}"#), framed(1, br#"{"name":7}"#)]).await;
+    let rows = world.rows().await;
+    assert_eq!(rows[0], (json!({"list": ["1.50", "2"]}), None));
+    assert!(rows[1].1.is_some(), "{rows:?}");
+}
+
+#[tokio::test]
 async fn json_schema_gives_times_their_type_and_a_decimal_one_column() {
     let time = json!({"type": "string", "format": "date-time"});
     let properties = json!({

@@ -583,7 +583,7 @@ async fn new_table_with_a_row_for_each_key_stops_if_the_log_has_lost_records() {
         let mut writer = world.open(&world.process()).await.unwrap();
         let outcome = append(&mut writer, &record(0, 0, Some("a".into()), Some("{}".into()))).await;
         let errors = [outcome.err(), world.open(&world.process()).await.err()];
-        let has_remedy = |error: &Error| error.to_string().contains("`vltava tables resume events`");
+        let has_remedy = |error: &Error| error.to_string().contains("`vltava tables resume events` is enough");
         assert_eq!(errors.map(|error| error.as_ref().map(has_remedy)), [stops.then_some(true); 2]);
     }
 }

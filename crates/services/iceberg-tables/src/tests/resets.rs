@@ -33,6 +33,25 @@ async fn rows_of_an_adopted_table_are_its_only_copy_until_they_are_discarded() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn adopted_upsert_table_with_rows_needs_no_whole_log() {
+    let mut world = World::new(1, &[("mode", "upsert")], None);
+    let keyed = |partition, offset, key: &str| record(partition, offset, Some(key.into()), Some("{}".into()));
+    world.commit_records(&[keyed(0, 0, "old")]).await;
+    let table = world.table().await.unwrap();
+    world.lake.commit(&table, iceberg::Change::default(), None).await.unwrap();
+    let snapshot_ids = Vec::from_iter(table.metadata.current_snapshot_id);
+    let removals = vec![Mode::PROPERTY.to_owned(), progress::KEY.to_owned()];
+    update(&world, [Update::RemoveSnapshots { snapshot_ids }, Update::RemoveProperties { removals }]).await;
+
+    world.topic.logs[1].as_mut().unwrap().start = 5;
+    let mut writer = world.open(&world.process()).await.unwrap();
+    append(&mut writer, &keyed(1, 5, "new")).await.unwrap();
+    // A restart between the adoption and the first commit does not stop the table either.
+    world.commit_records(&[keyed(1, 5, "new")]).await;
+    assert_eq!(world.rows().await.len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn edit_of_another_engine_is_remembered_until_a_rebuild() {
     let world = World::new(1, &[], None);
     let log = [r#"{"n":1}"#, r#"{"n":2}"#].map(Vec::from);

@@ -47,7 +47,8 @@ impl Writer {
         };
         let location = table.files.location();
         tracing::info!(topic = self.topic.name, mode = mode.name(), location, "started a table");
-        let start = Progress::before_first_commit(&self.topic, Some(mode), self.lake.clock.now_ms());
+        let start =
+            Progress::before_first_commit(&self.topic, progress::needs_whole_log(&table), self.lake.clock.now_ms());
         if let Some(obstacle) = start.obstacle(&self.topic) {
             return Err(Error::Stopped(obstacle));
         }

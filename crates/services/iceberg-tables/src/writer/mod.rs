@@ -59,7 +59,7 @@ pub(crate) use self::versions::Versions;
 use crate::error::{Error, Result};
 use crate::lake::{Lake, TableState};
 use crate::options::Mode;
-use crate::progress::{Doubts, Position, Progress};
+use crate::progress::{Doubts, Position, Progress, needs_whole_log};
 use crate::repair::KEYLESS_REMEDY;
 use crate::rows::{Errors, Fill, Full, Rows};
 use crate::service_topics;
@@ -175,8 +175,9 @@ impl Writer {
         }
 
         let stored = table.as_ref().map(Progress::of).transpose()?.flatten();
-        let mode = table.as_ref().and_then(Mode::of);
-        let committed = stored.unwrap_or_else(|| Progress::before_first_commit(&topic, mode, lake.clock.now_ms()));
+        let needs_whole_log = table.as_ref().is_some_and(needs_whole_log);
+        let committed =
+            stored.unwrap_or_else(|| Progress::before_first_commit(&topic, needs_whole_log, lake.clock.now_ms()));
         let snapshot = table.as_ref().and_then(|table| table.metadata.snapshot());
         state.set_committed(&committed, snapshot.map_or(0, |snapshot| snapshot.timestamp_ms));
         if let Some(obstacle) = committed.obstacle(&topic) {
