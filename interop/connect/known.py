@@ -21,7 +21,7 @@ REST = [
     rf"{PLUGINS}/[^/]+/value/recommended_values",
     # Keys that have no meaning for Vltava, and Vltava's additional keys.
     rf"{PLUGINS}/([^/]*\.plugin\.version|converter\.type): .* != {ABSENT}",
-    rf"{PLUGINS}/(max\.line\.bytes|errors\.deadletterqueue\.[^/]+): {ABSENT}",
+    rf"{PLUGINS}/(max\.line\.bytes|inexact\.copy\.handling\.mode|errors\.deadletterqueue\.[^/]+): {ABSENT}",
     rf"rest GET \S+Flatten\S+:  @/body/replace\.null\.with\.default: {ABSENT}",
     # Vltava names the keys that have no effect.
     rf"rest (PUT|PATCH) [^@]*@/body/warnings: {ABSENT}",
