@@ -56,16 +56,15 @@ pub(crate) async fn read(admin: &Admin, snapshot: &Snapshot) -> Vec<NodeId> {
     listing_themselves
 }
 
-/// Corrects the finding that one of these brokers is down, and the impact of a broker's failing requests to the
-/// controller.
+/// Corrects the finding that one of these brokers is down, and the impact of every finding about a broker that may not
+/// know who leads.
 pub(crate) fn explain(cut_off: &[NodeId], finding: &mut Finding) {
-    if finding.check == CONTROLLER_FAILING.name && finding.clients == ClientImpact::Unaffected {
+    let cut_off_node = cut_off.iter().copied().find(|id| finding.nodes == [*id]);
+    let is_stale = cut_off_node.is_some() || finding.check == CONTROLLER_FAILING.name;
+    if is_stale && finding.clients == ClientImpact::Unaffected {
         finding.clients = STALE_LEADER;
     }
-    let [id] = finding.nodes[..] else { return };
-    if finding.check != BROKER_DOWN.name || !cut_off.contains(&id) {
-        return;
-    }
+    let Some(id) = cut_off_node.filter(|_| finding.check == BROKER_DOWN.name) else { return };
     finding.clients = STALE_LEADER;
     finding.cause =
         "it runs, but is cut off from the controllers and has not learned that it is fenced; consumers that \

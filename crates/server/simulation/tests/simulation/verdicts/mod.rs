@@ -318,6 +318,12 @@ fn health_agrees_with_the_clients() {
     assert!(reported.contains("under-min-isr") && reported.contains("broker-unreachable"), "{reported:?}");
 }
 
+/// The active controller's disk fills, so it cannot store who succeeds it. Its broker is fenced, and does not learn that.
+#[test]
+fn health_reports_a_replaced_leader_with_a_full_disk() {
+    run_all([4128624843109].into_iter());
+}
+
 /// The controller fences the broker, and unfences it for a heartbeat that it still sends. A new controller then gives
 /// it a whole session, while its consumers get no records.
 #[test]
