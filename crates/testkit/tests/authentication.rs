@@ -187,6 +187,43 @@ async fn deleted_user_loses_its_connections_and_the_exchanges_that_it_has_begun(
     assert!(can_ask(&mut tom).await, "a new password closes no connection");
 }
 
+/// Only a real socket's connection recognizes a node by its software name.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn deleted_user_cannot_keep_its_connection_by_naming_itself_a_node() {
+    let own_login =
+        "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"sam\" password=\"one\";";
+    let broker = TestBroker::secured_with(&[
+        ("super.users", "User:admin;User:sam;User:tom;User:ANONYMOUS"),
+        ("inter.broker.listener.name", "SASL_PLAINTEXT"),
+        ("sasl.mechanism.inter.broker.protocol", "SCRAM-SHA-256"),
+        ("listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config", own_login),
+    ])
+    .await;
+    let mut admin = Client::login(broker.sasl_address(), "admin").await;
+    let upsertions = ["sam", "tom"].map(|user| upsertion(user, ScramHash::Sha256, "one")).into();
+    admin.ask(0, &AlterUserScramCredentialsRequest { upsertions, ..Default::default() }).await;
+    let login_as_node = async |user| {
+        let mut client = Client::connect(broker.sasl_address()).await;
+        let versions = ApiVersionsRequest {
+            client_software_name: "vltava-node".into(),
+            client_software_version: "1".into(),
+            ..Default::default()
+        };
+        client.ask(3, &versions).await;
+        assert_eq!(scram(&mut client, "SCRAM-SHA-256", user, "one").await.error_code, 0);
+        assert!(can_ask(&mut client).await);
+        client
+    };
+    let (mut node, mut tom) = (login_as_node("sam").await, login_as_node("tom").await);
+
+    let deletions =
+        ["sam", "tom"].map(|user| Deletion { name: user.into(), mechanism: 1, ..Default::default() }).into();
+    admin.ask(0, &AlterUserScramCredentialsRequest { deletions, ..Default::default() }).await;
+
+    wait_until("the other user is disconnected", async || can_ask(&mut tom).await, |is_open| !is_open).await;
+    assert!(can_ask(&mut node).await, "the brokers' own user keeps replicating");
+}
+
 /// The salt and the iterations that the broker returns for a user.
 async fn salt_and_iterations(broker: &TestBroker, user: &str) -> String {
     let mut client = Client::connect(broker.sasl_address()).await;

@@ -99,7 +99,8 @@ impl Publisher {
         self.tokens.follow(&changes, &image);
         self.quotas.follow(&changes, &image);
         self.update_listeners(&changes, &before, &image);
-        self.deleted_credentials.follow(&changes, &image);
+        let live_settings = || LiveConfig::of(&image, self.node).settings(&self.settings);
+        self.deleted_credentials.follow(&changes, &image, live_settings);
 
         // The incarnation id is new in each process, so the registration of an earlier one does not count.
         let is_registered = image.broker(self.node).is_some_and(|broker| broker.incarnation_id == self.incarnation_id);
