@@ -345,7 +345,7 @@ class Stream(Generic[K, V]):
         this = self._with_serdes(None, values[0])
         if isinstance(other, GlobalTable):
             present = self._then(self._open.require(col().is_not_null()._node))
-            keyed = present._carry("join", key_of() if on is None else on)
+            keyed = present._carry("on", key_of() if on is None else on)
             return self._then(keyed.join_global(other._handle, kind, joiner), new_values=True)
         if isinstance(other, Table):
             return this._join_table(kind, other, joiner, grace, name)
