@@ -67,7 +67,9 @@ use state_machine::{Decision, Ledger, Now, Ticket};
 use types::ErrorCode;
 
 pub use acls::{CreateAcls, DeleteAcls, MAX_ACLS_PER_REQUEST};
-pub use allocate_producer_ids::{AllocateProducerIds, PRODUCER_ID_BLOCK_LENGTH, PRODUCER_ID_RANGE_LENGTH, ProducerIdBlock};
+pub use allocate_producer_ids::{
+    AllocateProducerIds, PRODUCER_ID_BLOCK_LENGTH, PRODUCER_ID_RANGE_LENGTH, ProducerIdBlock,
+};
 pub use alter_configs::{AlterConfigs, AlterConfigsResult, MAX_CONFIG_VALUE_LENGTH, ResourceConfigs};
 pub use alter_partition::{
     AlterPartition, AlterPartitionTopic, AlteredPartition, AlteredTopic, IsrMember, NewPartitionState, PartitionState,
