@@ -176,7 +176,7 @@ impl Client {
         self.start(Operation::Put, name, create_private(format!("/{}{top}", self.prefix).into()).boxed()).await
     }
 
-    /// The backups below `vltava/` contain secrets, whoever writes them.
+    /// The backups below `vltava/` contain secrets, so each write there makes the directory private.
     async fn protect(&self, name: &str) -> Result<()> {
         if name.starts_with("vltava/") { self.make_private(name).await } else { Ok(()) }
     }
