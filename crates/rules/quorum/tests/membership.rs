@@ -560,3 +560,17 @@ fn observer_finds_the_voters_of_its_log_after_all_bootstrap_servers_were_replace
     }
     assert!(lines.iter().any(|line| line.starts_with("send fetch") && line.ends_with("to 5")), "{lines:?}");
 }
+
+/// After an upgrade to a dynamic quorum, the file may still have only `controller.quorum.voters`.
+#[test]
+fn observer_finds_a_moved_voter_at_the_address_of_its_static_entry() {
+    let mut options = dynamic_options();
+    options.static_voters = VoterSet::parse("5@moved:9093", LISTENER).expect("valid");
+    let mut script = Script::start(options, None, &formatted(&[5]));
+
+    let mut lines = script.lines();
+    if lines.iter().any(|line| line.ends_with("to 5")) {
+        lines.extend(script.respond(5, Err(ErrorCode::NetworkException)));
+    }
+    assert!(lines.iter().any(|line| line.starts_with("send fetch") && line.ends_with("to -2")), "{lines:?}");
+}

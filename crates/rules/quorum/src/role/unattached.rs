@@ -97,14 +97,16 @@ impl Quorum {
             self.options.bootstrap_servers.iter().filter(|server| !is_own(server)).cloned().collect();
 
         let voters = self.membership.voters();
-        let ids: Vec<NodeId> = self.options.static_voters.ids().chain(voters.ids()).collect();
-        for id in ids {
-            let listener = &self.options.listener;
-            // An address in the log is more recent than the configured one.
-            let found =
-                voters.destination(id, listener).or_else(|| self.options.static_voters.destination(id, listener));
-            // A voter without an address on that listener is skipped. One that is in both sets is listed once.
-            let Some(server) = found.filter(|server| !is_own(server)) else { continue };
+        let listener = &self.options.listener;
+        let static_voters = &self.options.static_voters;
+        // A voter without an address on that listener is skipped.
+        let known = voters.ids().filter_map(|id| voters.destination(id, listener)).filter(|server| !is_own(server));
+        // Either address of a voter can be outdated. Each peer has one request and one backoff, so the configured
+        // address counts as a further bootstrap server.
+        let free_ids = (NodeId::MIN..=-2).rev().skip(self.options.bootstrap_servers.len());
+        let configured = static_voters.ids().filter_map(|id| static_voters.destination(id, listener));
+        let configured = configured.filter(|server| !is_own(server)).zip(free_ids);
+        for server in known.chain(configured.map(|(server, id)| Destination { id, ..server })) {
             if !servers.iter().any(|listed| listed.host == server.host && listed.port == server.port) {
                 servers.push(server);
             }
