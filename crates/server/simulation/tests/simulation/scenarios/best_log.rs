@@ -81,11 +81,13 @@ fn run_outages(seed: u64) {
         }
     }
     let mut new_disks = 0;
+    let mut intact_logs = ALL.len();
     for broker in &shuffled(&random)[1..] {
         let loss = [Loss::None, Loss::Power, Loss::Tail, Loss::Segment, Loss::Partition, Loss::Disk][below(6)];
         println!("seed {seed}: broker {broker} loses {loss:?}");
         inflict(&mut world, *broker, loss);
         new_disks += usize::from(loss == Loss::Disk);
+        intact_logs -= usize::from(loss != Loss::None);
     }
     for broker in shuffled(&random) {
         world.restart(broker);
@@ -105,7 +107,10 @@ fn run_outages(seed: u64) {
     let registration = world.registration();
     let mut last_leader = registration.last_known_elr.iter().chain(&registration.isr);
     let is_corrupt = |broker: &NodeId| world.machine(*broker).node().unwrap().directories.is_damaged(TOPIC, 0);
-    let awaits_corrupt_log = world.shape.min_in_sync == 1 && !registration.has_leader() && last_leader.any(is_corrupt);
+    let lacks_last_leader = world.shape.min_in_sync == 1 && last_leader.any(is_corrupt);
+    // One intact log may be a restored snapshot, so it takes two to outweigh a corrupt one.
+    let lacks_second_log = intact_logs < 2 && ALL.iter().any(is_corrupt);
+    let awaits_corrupt_log = !registration.has_leader() && (lacks_last_leader || lacks_second_log);
     if new_disks >= world.shape.min_in_sync || awaits_corrupt_log {
         world.run_for(15_000);
         world.force_elections();
@@ -116,8 +121,8 @@ fn run_outages(seed: u64) {
 
 #[test]
 fn no_mix_of_outages_loses_a_record_that_one_disk_holds() {
-    // In the last seed, the log of the only ISR member is corrupt.
-    types::test_size::seeds(0..12).chain([8_254_345_492_840]).for_each(run_outages);
+    // In the last two seeds, the last leader's log is corrupt: as the only ISR member, and beside one intact log.
+    types::test_size::seeds(0..12).chain([8_254_345_492_840, 6_180_066_803_302]).for_each(run_outages);
 }
 
 #[test]
