@@ -1,16 +1,20 @@
 //! `.snapshot`: the producer state at an offset.
 //!
 //! ```text
-//! version 1: int16 | crc-32c of the rest: uint32 | count: int32 | per producer
+//! version 1: int16 | crc-32c of the rest: uint32 | count: int32 | per entry
 //!   id 8 | epoch 2 | last sequence 4 | last offset 8 | offset delta 4 | timestamp 8 | coordinator epoch 4 | transaction's first offset 8
 //! ```
+//!
+//! Kafka writes one entry for each producer, with its last batch. But a producer may retry any of its last five, and
+//! one whose retry is rejected as out of order writes the batch twice. So here each of them has an entry, oldest first.
+//! Kafka reads such a file correctly, because a producer's last entry replaces its earlier ones.
 
 const VERSION: i16 = 1;
 /// Version and CRC.
 const PREFIX_LENGTH: usize = 6;
 const ENTRY_LENGTH: usize = 46;
 
-/// The state of one producer. A snapshot stores only the producer's last batch.
+/// The state of a producer, with one of its batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotEntry {
     pub producer_id: i64,

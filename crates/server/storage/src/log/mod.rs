@@ -33,7 +33,6 @@ mod prefix;
 mod producer_memory;
 mod read;
 mod read_buffer;
-mod recent_batches;
 mod recorded_end;
 mod recovery;
 mod relocate;

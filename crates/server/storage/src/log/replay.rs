@@ -9,7 +9,6 @@ use types::Offset;
 
 use super::Origin;
 use super::group::end_marker;
-use super::recent_batches::restore_recent_batches;
 use super::state::LogState;
 use crate::error::StorageError;
 use crate::names;
@@ -72,8 +71,6 @@ pub(super) fn load_producers(
     let snapshot = newest_snapshot(dir, &mut snapshot_offsets(&dir.list()?), first, end, limit)?;
     // Records below the log start offset may still be on disk, and count for the producer state.
     let mut producers = snapshot.unwrap_or_else(|| Producers::new(first, limit));
-    // A snapshot has only each producer's last batch. Duplicate detection needs the earlier ones too.
-    restore_recent_batches(state, &mut producers)?;
     let from = producers.end();
     if from < end {
         // `floor` is the index of the segment with this offset, or `None` if the offset is before the first one.

@@ -66,39 +66,41 @@ impl Default for ProducerEntry {
 }
 
 impl ProducerEntry {
-    pub(crate) fn from_snapshot(entry: &SnapshotEntry) -> ProducerEntry {
-        let mut producer = ProducerEntry {
-            epoch: entry.epoch,
-            coordinator_epoch: entry.coordinator_epoch,
-            last_timestamp: entry.timestamp,
-            // A snapshot stores a negative offset for a producer without an open transaction, or without a batch.
-            transaction_start: Some(entry.transaction_first_offset).filter(|&offset| offset >= 0),
-            last_use: entry.last_offset,
-            ..ProducerEntry::default()
-        };
+    /// Applies the next of this producer's entries in a snapshot.
+    pub(super) fn load(&mut self, entry: &SnapshotEntry) {
+        self.enter_epoch(entry.epoch);
+        self.coordinator_epoch = entry.coordinator_epoch;
+        self.last_timestamp = entry.timestamp;
+        // A snapshot stores a negative offset for a producer without an open transaction, or without a batch.
+        self.transaction_start = Some(entry.transaction_first_offset).filter(|&offset| offset >= 0);
+        self.last_use = entry.last_offset;
         if entry.last_offset >= 0 {
-            producer.push_batch(LastBatch {
+            self.push_batch(LastBatch {
                 last_sequence: entry.last_sequence,
                 last_offset: entry.last_offset,
                 offset_delta: entry.offset_delta,
                 timestamp: entry.timestamp,
             });
         }
-        producer
     }
 
-    pub(crate) fn to_snapshot(&self, producer_id: i64) -> SnapshotEntry {
-        let last = self.batches().last();
-        SnapshotEntry {
+    /// An entry for each retained batch, oldest first, or a single one without a batch.
+    pub(super) fn to_snapshot(&self, producer_id: i64) -> impl Iterator<Item = SnapshotEntry> {
+        let entry = move |batch: Option<&LastBatch>, timestamp| SnapshotEntry {
             producer_id,
             epoch: self.epoch,
-            last_sequence: self.last_sequence(),
-            last_offset: last.map_or(NO_OFFSET, |batch| batch.last_offset),
-            offset_delta: last.map_or(0, |batch| batch.offset_delta),
-            timestamp: self.last_timestamp,
+            last_sequence: batch.map_or(NO_SEQUENCE, |batch| batch.last_sequence),
+            last_offset: batch.map_or(NO_OFFSET, |batch| batch.last_offset),
+            offset_delta: batch.map_or(0, |batch| batch.offset_delta),
+            timestamp,
             coordinator_epoch: self.coordinator_epoch,
             transaction_first_offset: self.transaction_start.unwrap_or(NO_OFFSET),
-        }
+        };
+        let (last, earlier) = self.batches().split_last().unzip();
+        // Kafka skips each entry whose timestamp has expired, so an earlier one must not outlast the last.
+        let earlier = earlier.into_iter().flatten();
+        let earlier = earlier.map(move |batch| entry(Some(batch), batch.timestamp.min(self.last_timestamp)));
+        earlier.chain([entry(last, self.last_timestamp)])
     }
 
     pub(crate) fn batches(&self) -> &[LastBatch] {
@@ -162,14 +164,6 @@ impl ProducerEntry {
             offset_delta: batch.last_offset_delta(),
             timestamp: batch.max_timestamp(),
         });
-    }
-
-    /// Copies the earlier batches from `known`, if it has the same epoch and the same last batch.
-    pub(super) fn restore_recent_batches(&mut self, known: &ProducerEntry) {
-        if self.epoch == known.epoch && self.batches().last() == known.batches().last() {
-            self.batches = known.batches;
-            self.count = known.count;
-        }
     }
 
     /// Applies a validated batch, at the offsets in its header.

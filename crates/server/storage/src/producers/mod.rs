@@ -125,8 +125,9 @@ impl Producers {
     /// The producers in a snapshot that was taken at this offset.
     pub(crate) fn from_snapshot(content: &[u8], end: Offset, limit: usize) -> Result<Producers, String> {
         let mut producers = Producers::new(end, limit);
-        let entries = producer_snapshot::decode(content)?.into_iter();
-        producers.entries.extend(entries.map(|entry| (entry.producer_id, ProducerEntry::from_snapshot(&entry))));
+        for entry in producer_snapshot::decode(content)? {
+            producers.entries.entry(entry.producer_id).or_default().load(&entry);
+        }
         producers.open =
             producers.entries.iter().filter_map(|(&id, entry)| Some((entry.transaction_start?, id))).collect();
         Ok(producers)
@@ -135,22 +136,10 @@ impl Producers {
     /// A snapshot file's content.
     pub(crate) fn to_snapshot(&self) -> Vec<u8> {
         let mut entries: Vec<SnapshotEntry> =
-            self.entries.iter().map(|(&producer_id, entry)| entry.to_snapshot(producer_id)).collect();
+            self.entries.iter().flat_map(|(&producer_id, entry)| entry.to_snapshot(producer_id)).collect();
+        // The sort is stable, so each producer's entries keep their order.
         entries.shared_sort_by_key(|entry| entry.producer_id);
         producer_snapshot::encode(entries.into_iter())
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
-    }
-
-    /// Restores the batches that precede each producer's last one from `known`.
-    pub(crate) fn restore_recent_batches(&mut self, known: &HashMap<i64, ProducerEntry>) {
-        for (producer_id, entry) in &mut self.entries {
-            if let Some(known) = known.get(producer_id) {
-                entry.restore_recent_batches(known);
-            }
-        }
     }
 
     /// The number of producers.

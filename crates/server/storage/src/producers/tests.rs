@@ -84,6 +84,19 @@ fn last_five_batches_are_recognized() {
     assert!(wrapped.duplicate(&data(3, 0, i32::MAX - 1, 4, 9, false)).is_some(), "the sequence wraps inside the batch");
 }
 
+/// A replica that starts from the object store has nothing but the snapshot.
+#[test]
+fn snapshot_alone_recognizes_the_last_five_batches() {
+    let mut producers = Producers::new(0, 100);
+    for index in 0..6 {
+        send(&mut producers, &data(1, 0, index, 1, index.into(), false)).unwrap();
+    }
+    let read = Producers::from_snapshot(&producers.to_snapshot(), 6, 100).unwrap();
+
+    let offset_of = |index| read.duplicate(&data(1, 0, index, 1, 50, false)).map(|known| known.last_offset);
+    assert_eq!([0, 1, 2, 3, 4, 5].map(offset_of), [None, Some(1), Some(2), Some(3), Some(4), Some(5)]);
+}
+
 #[test]
 fn open_transactions_stay_consistent_across_apply_undo_and_snapshots() {
     let random = runtime::Random::seeded(1);
