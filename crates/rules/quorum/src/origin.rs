@@ -215,7 +215,7 @@ impl Quorum {
 
         // A replica that may have lost records restricts its votes, and needs the sender's log end and committed
         // position for that. The election timers need the duration of the sender's writes. The sender's voter set
-        // serves only to decide its own vote request, so it is kept only while its message is handled.
+        // serves only to judge its own vote or fetch request, so it is kept only while its message is handled.
         self.record_summary(sender, input.sender_epoch());
         self.record_write_time(sender);
         self.eligibility.sender_voters = Some(sender.voters.clone());

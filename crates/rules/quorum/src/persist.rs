@@ -3,7 +3,8 @@
 //! 1. The epoch, vote and leader are in `quorum-state` before any message that depends on them is sent: `Persist`
 //!    precedes that message in the outputs.
 //! 2. A voter, or a replica that may become one, fetches only when its whole log is durable, because the fetch offset
-//!    is the acknowledgement. Meanwhile its heartbeats repeat the durable offset (`slow_disks.rs`).
+//!    is the acknowledgement. Meanwhile its heartbeats repeat the durable offset (`slow_disks.rs`). A voter's fetch
+//!    counts only once it knows that it is a voter.
 //! 3. A leader counts only the durable part of its own log. It may send records to followers earlier, which is safe and
 //!    saves the latency of one fsync.
 //!

@@ -135,6 +135,24 @@ fn voter_is_added_when_it_responds_and_has_caught_up() {
     assert_eq!(fetch_from(&mut script, 2, 4), ["commit 4", "respond add-voter NONE", "respond fetch nothing hw 4"]);
 }
 
+/// As a broker, such a node would fetch without an fsync.
+#[test]
+fn fetch_of_a_voter_counts_only_once_it_knows_of_its_addition() {
+    let mut script = leader();
+    script.request(add(2, true));
+    script.respond(2, supports(0, 1));
+    script.synced(4);
+    let mut commits_with = |known_voters: &[NodeId]| {
+        let options = QuorumOptions::new(crate::script::CLUSTER, key(2), LISTENER, endpoints(2));
+        let summary = Script::start(options, None, &formatted(known_voters)).quorum.log_summary();
+        let lines = script.request_with_summary(&summary, Request::Fetch(fetch(2, 1, 4, 1)));
+        lines.contains(&"commit 4".to_owned())
+    };
+
+    assert!(!commits_with(&[1]));
+    assert!(commits_with(&[1, 2]));
+}
+
 #[test]
 fn voter_change_is_in_progress_until_it_is_committed() {
     let mut script = leader();

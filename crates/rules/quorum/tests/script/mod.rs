@@ -105,6 +105,16 @@ impl Script {
         self.step(Input::Request { ticket: self.ticket, listener: Str::from(LISTENER), request })
     }
 
+    /// Like `request`, with the sender's summary.
+    pub fn request_with_summary(&mut self, sender: &LogSummary, request: Request) -> Vec<String> {
+        self.ticket += 1;
+        let input = Input::Request { ticket: self.ticket, listener: Str::from(LISTENER), request };
+        let mut out = Vec::new();
+        self.quorum.step_from(Now::at_ms(self.now_ms), Some(sender), input, &mut out);
+        self.record_outputs(out);
+        self.lines()
+    }
+
     /// Delivers the response to the last request sent to node `from`.
     pub fn respond(&mut self, from: NodeId, result: Result<Response, ErrorCode>) -> Vec<String> {
         let correlation = *self.last_sent.get(&from).expect("a request was sent to the node");

@@ -99,7 +99,12 @@ impl Quorum {
         if request.replica.id < 0 {
             return;
         }
-        leader.progress_of(&request.replica, now).fetched(now, request.fetch_offset, leader_end);
+        // A new voter that was restarted as a broker does not fsync until it has read its own addition.
+        let sender_voters = self.eligibility.sender_voters.as_ref();
+        let is_unaware = sender_voters.is_some_and(|voters| !voters.contains(&request.replica.id));
+        if !is_unaware || !self.membership.voters().contains(&request.replica) {
+            leader.progress_of(&request.replica, now).fetched(now, request.fetch_offset, leader_end);
+        }
         // The leader resigns unless a majority fetches within the check-quorum timeout.
         leader.count_for_quorum(&request.replica, now, check_quorum_ms);
         // A fetch shows that the election is over, so the slow writes measured during it no longer extend timers.
