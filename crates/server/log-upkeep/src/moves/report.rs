@@ -9,7 +9,7 @@ use conditions::table::nodes::CONTROLLER_FAILING;
 use metadata::controller::{AssignReplicasToDirs, DirectoryAssignment, MAX_ASSIGNMENTS, TopicAssignment};
 use metadata::image::PartitionRegistration;
 use metadata::{Answer, Command};
-use replica_manager::directories::Directories;
+use replica_manager::directories::{Directories, is_electable};
 use replica_manager::partition::Partition;
 use types::{Backoff, NodeId, Uuid};
 
@@ -67,8 +67,10 @@ pub fn assignment_due(
             // because consumers that skip records are worse than an ISR that is too small for a while.
             _ => registration.isr.iter().filter(|&&id| id != node).count() >= replica.others_needed(),
         };
-    // A follower whose log starts later than its leader's has lost records, and is fetched again.
-    let is_given_up = is_given_up || replica.lacks_first_records();
+    // A follower whose log starts later than its leader's has lost records, and is fetched again. Only the change to
+    // LOST sets its log aside, so one that is still LOST from an election reports its directory first.
+    let is_still_lost = known == Uuid::DIRECTORY_LOST && registration.has_leader() && !is_electable(registration, node);
+    let is_given_up = is_given_up || replica.lacks_first_records() && !is_still_lost;
     // `replica.directory()` is an index into this broker's log directories.
     let due = if is_given_up { Uuid::DIRECTORY_LOST } else { directories.at(replica.directory())?.id() };
 

@@ -232,7 +232,8 @@ fn run_sweep(seed: u64) {
 
 #[test]
 fn every_record_that_a_disk_held_is_served_or_saved() {
-    types::test_size::seeds(0..6).for_each(run_sweep);
+    // In the last seed, the followers find their loss before they have reported their directories.
+    types::test_size::seeds(0..6).chain([7_443_541_981_606]).for_each(run_sweep);
 }
 
 #[test]
