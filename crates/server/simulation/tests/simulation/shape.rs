@@ -1,5 +1,7 @@
 //! `Shape`: the nodes of a run, their roles and their settings.
 
+use std::time::Duration;
+
 use config::Settings;
 use metadata_files::format::Format;
 use runtime::Random;
@@ -14,6 +16,11 @@ pub(super) const LOG_DIR: &str = "/data";
 pub(super) const METADATA_DIR: &str = "__cluster_metadata-0";
 /// The error of a clock that the leases tolerate, in millionths.
 const MAX_DRIFT: u32 = 10_000;
+
+/// The earliest true time at which a node's timer expires. It counts whole milliseconds, on a clock that may run fast.
+pub(super) fn earliest_expiry(timeout: Duration) -> Duration {
+    timeout - timeout * MAX_DRIFT / 1_000_000 - Duration::from_millis(1)
+}
 /// An arbitrary valid cluster id.
 const CLUSTER: &str = "c2ltdWxhdGlvbi1vZi1hbg";
 

@@ -11,6 +11,7 @@ use super::committer::{INPUT, commit};
 use super::{Client, Worker, code, is_passing};
 use crate::history::Member;
 use crate::script::Deed;
+use crate::shape::earliest_expiry;
 
 /// The session timeout.
 const SESSION_MS: u64 = 10_000;
@@ -86,7 +87,7 @@ impl Consumer {
             topic_partitions: (joins || self.tells).then_some(owned),
             ..ConsumerGroupHeartbeatRequest::default()
         };
-        let lives_until = self.client.history.lock().now() + Duration::from_millis(SESSION_MS);
+        let lives_until = self.client.history.lock().now() + earliest_expiry(Duration::from_millis(SESSION_MS));
         // After a lost response, the next heartbeat has all fields again.
         self.tells = true;
         let Ok(answer) = self.client.ask(1, &request).await else {

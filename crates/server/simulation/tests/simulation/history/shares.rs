@@ -9,6 +9,7 @@ use super::{History, NamedPartition, violated};
 use crate::clients::reader::{Found, What};
 use crate::clients::sharer::{DELIVERY_LIMIT, LOCK};
 use crate::script::COMPACTED;
+use crate::shape::earliest_expiry;
 
 /// One delivery of one record.
 #[derive(Clone, Debug)]
@@ -62,7 +63,7 @@ impl History {
 
     /// The member had its session, and had not acknowledged the record, until this time.
     pub(crate) fn held(&mut self, place: &NamedPartition, held: &Delivery, until: Duration) {
-        let locked = held.sent..until.min(held.sent + LOCK);
+        let locked = held.sent..until.min(held.sent + earliest_expiry(LOCK));
         let mut others = self.shared_record(place, held.offset).deliveries.iter().filter(|it| it.who != held.who);
         let other =
             others.find(|it| it.leader == held.leader && it.count >= held.count && locked.contains(&it.received));
