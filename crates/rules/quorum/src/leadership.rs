@@ -70,6 +70,13 @@ impl Quorum {
         let same_epoch = hint.epoch == self.election.epoch;
         let is_not_leader_error = matches!(error, ErrorCode::FencedLeaderEpoch | ErrorCode::NotLeaderOrFollower);
         let endpoints = self.hinted_endpoints(hint);
+        // A follower that restarts takes its leader's address from its log, which may be far behind. Only the leader
+        // responds without an error, so if it does that as a bootstrap server, it also says where it is now.
+        let listener = &self.options.listener;
+        let is_leader_itself = from < 0 && error.is_none() && same_epoch && hint.leader_id == self.election.leader_id;
+        if is_leader_itself && hint.address.is_some() && endpoints.of(listener) != self.leader_endpoints.of(listener) {
+            self.leader_endpoints = endpoints.clone();
+        }
         let report = self.on_leader_report(now, from, hint.leader_id, hint.epoch, endpoints, out);
         match (report, error) {
             (LeaderReport::Conflict, _) => Handling::Done(false),

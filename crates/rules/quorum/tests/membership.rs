@@ -592,3 +592,18 @@ fn observer_finds_a_moved_voter_at_the_address_of_its_static_entry() {
     }
     assert!(lines.iter().any(|line| line.starts_with("send fetch") && line.ends_with("to -2")), "{lines:?}");
 }
+
+#[test]
+fn follower_replaces_the_address_of_its_log_by_the_one_that_its_leader_reports() {
+    let mut options = dynamic_options();
+    options.bootstrap_servers = quorum::parse_bootstrap_servers("host:9005").expect("valid");
+    let outdated = VoterSet::new([Voter { endpoints: endpoints(6), ..voter(5) }]).expect("valid");
+    let stored = QuorumState { epoch: 1, leader_id: Some(5), voted: None, data_version: 1, voters: Vec::new() };
+    let mut script =
+        Script::start(options, Some(stored), &RecoveredLog { voters: vec![(-1, outdated)], ..formatted(&[5]) });
+    assert_eq!(script.quorum.leader_endpoints(), &endpoints(6));
+
+    script.respond(5, Err(ErrorCode::BrokerNotAvailable));
+    script.respond(-2, Ok(Response::Fetch(fetched(5, 1, None))));
+    assert_eq!(script.quorum.leader_endpoints(), &endpoints(5));
+}
