@@ -138,7 +138,8 @@ impl Wal {
             return Ok(());
         }
 
-        let directory = objects::metadata(self.incarnation(OWNER_LEASE).await?);
+        let incarnation = self.incarnation(OWNER_LEASE).await?;
+        let directory = objects::metadata(incarnation);
         // The markers come first, so that a restore can tell a deleted topic from one that is newer than its snapshot.
         self.mark_deleted_topics(&uploaded, &image).await?;
         // A canary is a deliberate bug that only tests turn on.
@@ -153,7 +154,7 @@ impl Wal {
                 checkpoint.encode(0, snapshot.metadata_version().level(), now_ms).map_err(Failure::Local)
             };
             self.put_backup(&objects::version(&directory, offset), self.blocking(encode).await?).await?;
-            self.note_backup(|backups| backups.metadata_offset = Some(offset));
+            self.note_backup(incarnation, |backups| backups.metadata_offset = Some(offset));
         }
 
         *uploaded = image;
@@ -228,9 +229,10 @@ impl Wal {
             let content = self.blocking(encode).await?;
 
             // The object is named after the leader epoch, so a former leader cannot overwrite its successor's backup.
-            let directory = objects::offsets(self.incarnation(OWNER_LEASE).await?, number);
+            let incarnation = self.incarnation(OWNER_LEASE).await?;
+            let directory = objects::offsets(incarnation, number);
             self.put_backup(&objects::version(&directory, epoch.into()), content).await?;
-            self.note_backup(|backups| _ = backups.offsets.insert(number, epoch));
+            self.note_backup(incarnation, |backups| _ = backups.offsets.insert(number, epoch));
             // A backup with held offsets is not remembered, so it is written again. `prune` keeps the two newest
             // objects. Each leader epoch has one, so only a new epoch can leave an old one to delete.
             if held.is_some() {
@@ -259,7 +261,8 @@ impl Wal {
     async fn back_up_marks(&self) -> Result<(), Failure> {
         let mut uploaded = self.backed_up.marks.lock().await;
         // Any earlier check of the owner suffices for the name. Only a write needs a recent one.
-        let name = objects::marks(self.incarnation(Duration::MAX).await?, self.logs.node);
+        let incarnation = self.incarnation(Duration::MAX).await?;
+        let name = objects::marks(incarnation, self.logs.node);
         let stored = match uploaded.clone().filter(|(uploaded_name, _)| *uploaded_name == name) {
             Some((_, marks)) => marks,
             None => objects::read_marks(&self.store, &name).await?.unwrap_or_default(),
@@ -274,7 +277,7 @@ impl Wal {
         if marks != stored {
             self.incarnation(OWNER_LEASE).await?;
             self.put_backup(&name, encode_marks(&marks)).await?;
-            self.note_backup(|backups| backups.has_marks = true);
+            self.note_backup(incarnation, |backups| backups.has_marks = true);
         }
         *uploaded = Some((name, marks));
         Ok(())

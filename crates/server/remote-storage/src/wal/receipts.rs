@@ -79,10 +79,14 @@ impl OwnReceipt {
 }
 
 impl Wal {
-    /// Adds a finished backup to the next receipt.
-    pub(super) fn note_backup(&self, add: impl FnOnce(&mut Receipt)) {
-        add(&mut self.receipt.backups.lock());
-        self.uploads().stored.notify_one();
+    /// Adds a finished backup to the next receipt, unless a claim has ended the incarnation that it was written for.
+    pub(super) fn note_backup(&self, incarnation: u64, add: impl FnOnce(&mut Receipt)) {
+        // A claim is adopted under this lock.
+        let owner = self.owner.lock();
+        if owner.is_some_and(|(current, _)| current == incarnation) {
+            add(&mut self.receipt.backups.lock());
+            self.uploads().stored.notify_one();
+        }
     }
 
     /// Writes the receipt after uploads, and never returns.
