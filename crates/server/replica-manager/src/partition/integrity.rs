@@ -88,9 +88,20 @@ impl Partition {
 
     /// The number of other ISR members that must exist before this replica's log is given up and fetched again. One is
     /// enough if the log has a hole: consumers would skip it, which is worse than an ISR that is too small for a while.
+    /// Nor does a leader wait for the followers that its own corruption keeps out of the ISR.
     pub fn others_needed(&self) -> usize {
-        let has_hole = self.integrity.lock().corrupt.values().any(|gaps| *gaps == Gaps::Rejected);
-        if has_hole { 1 } else { self.min_in_sync() }
+        let corrupt = self.corrupt_segments();
+        if corrupt.values().any(|gaps| *gaps == Gaps::Rejected) {
+            return 1;
+        }
+
+        let last_corrupt = corrupt.last_key_value().and_then(|(base, _)| self.log.segment_range(*base));
+        let before_corruption = 0..last_corrupt.map_or(0, |segment| segment.end);
+        let blocked = self.as_leader(|leader| {
+            let outside = leader.followers().iter().filter(|follower| !leader.in_sync().contains(&follower.node));
+            outside.filter(|follower| before_corruption.contains(&follower.log_end)).count()
+        });
+        self.min_in_sync().saturating_sub(blocked.unwrap_or(0)).max(1)
     }
 
     pub fn is_replaceable(&self) -> bool {

@@ -321,6 +321,12 @@ fn incomplete_log_is_not_given_up_for_a_dead_leader() {
     run_all([1_798_426_524_683].into_iter());
 }
 
+/// The leader's compacted log cannot be patched, and the third replica cannot fetch past the corruption.
+#[test]
+fn corrupt_leader_does_not_wait_for_the_follower_that_it_blocks() {
+    run_all([7_443_541_981_421].into_iter());
+}
+
 /// The leader has a corrupt batch, and both other replicas have set their logs aside.
 #[test]
 fn partition_without_an_intact_replica_is_reported() {
