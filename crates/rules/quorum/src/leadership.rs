@@ -74,7 +74,8 @@ impl Quorum {
         // responds without an error, so if it does that as a bootstrap server, it also says where it is now.
         let listener = &self.options.listener;
         let is_leader_itself = from < 0 && error.is_none() && same_epoch && hint.leader_id == self.election.leader_id;
-        if is_leader_itself && hint.address.is_some() && endpoints.of(listener) != self.leader_endpoints.of(listener) {
+        let has_moved = hint.address.is_some() && endpoints.of(listener) != self.leader_endpoints.of(listener);
+        if is_leader_itself && has_moved && self.role.name() == RoleName::Follower {
             self.leader_endpoints = endpoints.clone();
         }
         let report = self.on_leader_report(now, from, hint.leader_id, hint.epoch, endpoints, out);
