@@ -13,9 +13,9 @@ const MAX_NAMED_PARTITIONS: usize = 20;
 
 /// How a new machine takes the place of a lost node.
 pub fn replacement(snapshot: &Snapshot, id: NodeId) -> String {
-    // The new voter of a dynamic quorum starts as an observer, and replaces the lost voter once it has caught up.
-    let is_dynamic_voter = snapshot.voters.as_ref().is_some_and(|voters| voters.contains(id) && voters.is_dynamic());
-    let flag = if is_dynamic_voter { " --no-initial-controllers" } else { "" };
+    // A controller of a dynamic quorum needs the flag even if it is no voter, and a broker ignores it.
+    let is_dynamic = snapshot.voters.as_ref().is_some_and(|voters| voters.is_dynamic());
+    let flag = if is_dynamic { " --no-initial-controllers" } else { "" };
     let command = format_command(snapshot, id, flag);
     format!(
         "give a new machine its configuration with node.id={id}, run `{command}` there as the node's user, and start it"
@@ -254,8 +254,11 @@ mod tests {
         assert!(remedy.contains("node.id=3") && !remedy.contains("drain"), "{remedy}");
 
         voters.members[0].directory_id = "AAAAAAAAAAEAAAAAAAAAAQ".parse().unwrap();
-        snapshot.voters = Some(voters);
+        snapshot.voters = Some(voters.clone());
         assert!(stopped_broker(&snapshot, 3).contains(" --no-initial-controllers`"));
+        voters.members.pop();
+        snapshot.voters = Some(voters);
+        assert!(stopped_broker(&snapshot, 3).contains(" --no-initial-controllers`"), "it is no voter any more");
         assert!(stopped_broker(&snapshot, 4).contains("`vltava cluster unregister 4`"));
     }
 
