@@ -88,7 +88,9 @@ impl RecoveredLog {
     pub(crate) fn has_lost_records(&self, options: &QuorumOptions) -> bool {
         // Only a log with a committed batch has an origin, the checksum of its first batch.
         let had_origin = self.identity.is_some_and(|stored| stored.origin.is_some());
-        options.has_lost_log
+        // An earlier start has seen the missing log, and has taken a new directory id for it.
+        let is_refilling = self.identity.is_some_and(|stored| stored.completeness == Completeness::CatchingUp);
+        (options.has_lost_log && !is_refilling)
             || self.identity.is_some_and(|stored| stored.completeness == Completeness::Lost)
             || self.committed.iter().any(|committed| committed.end_offset > self.end_offset)
             || (had_origin && self.end_offset == 0)

@@ -62,25 +62,7 @@ impl MetadataSnapshot {
         let first: Vec<&ControlRecord> = std::iter::once(&header).chain(&self.quorum).collect();
         offset = push_control(&mut file, offset, epoch, &first, now_ms)?;
 
-        let mut builder = BatchBuilder::new(offset).leader_epoch(epoch);
-        for record in records {
-            // Each record is written in the highest version that this `metadata.version` allows.
-            let version = record.highest_version(metadata_version);
-            let value = internal_records::metadata::encode(&record, version).map_err(|error| error.to_string())?;
-            if builder.size() + value.len() > BATCH_BYTES && !builder.is_empty() {
-                offset += i64::from(builder.count());
-                let full = std::mem::replace(&mut builder, BatchBuilder::new(offset).leader_epoch(epoch));
-                file.extend_from_slice(&full.build().map_err(|error| error.to_string())?);
-            }
-            // A metadata record has no key and no headers.
-            builder.append(now_ms, None, Some(&value), &[]);
-        }
-
-        if !builder.is_empty() {
-            offset += i64::from(builder.count());
-            file.extend_from_slice(&builder.build().map_err(|error| error.to_string())?);
-        }
-
+        offset = push_data(&mut file, offset, epoch, records, metadata_version, now_ms)?;
         push_control(&mut file, offset, epoch, &[&ControlRecord::SnapshotFooter], now_ms)?;
         Ok(file.into())
     }
@@ -185,6 +167,36 @@ impl MetadataSnapshot {
 pub fn decode_record(value: Option<Bytes>) -> Result<MetadataRecord, String> {
     let value = Bytes::copy_from_slice(&value.ok_or("a record has no value")?);
     internal_records::metadata::decode(value).map(|(record, _)| record).map_err(|error| error.to_string())
+}
+
+/// Appends metadata records in as many batches as they need, and returns the offset after them.
+pub fn push_data(
+    file: &mut Vec<u8>,
+    mut offset: i64,
+    epoch: LeaderEpoch,
+    records: &mut dyn Iterator<Item = MetadataRecord>,
+    metadata_version: i16,
+    now_ms: TimestampMs,
+) -> Result<i64, String> {
+    let mut builder = BatchBuilder::new(offset).leader_epoch(epoch);
+    for record in records {
+        // Each record is written in the highest version that this `metadata.version` allows.
+        let version = record.highest_version(metadata_version);
+        let value = internal_records::metadata::encode(&record, version).map_err(|error| error.to_string())?;
+        if builder.size() + value.len() > BATCH_BYTES && !builder.is_empty() {
+            offset += i64::from(builder.count());
+            let full = std::mem::replace(&mut builder, BatchBuilder::new(offset).leader_epoch(epoch));
+            file.extend_from_slice(&full.build().map_err(|error| error.to_string())?);
+        }
+        // A metadata record has no key and no headers.
+        builder.append(now_ms, None, Some(&value), &[]);
+    }
+
+    if !builder.is_empty() {
+        offset += i64::from(builder.count());
+        file.extend_from_slice(&builder.build().map_err(|error| error.to_string())?);
+    }
+    Ok(offset)
 }
 
 /// Appends one batch of control records, and returns the offset after it.

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use broker::repair::{Repair, RepairError, RepairOptions, RepairPlan};
 use runtime::Random;
-use testkit::{ClusterBuilder, TestCluster, free_port, wait_until};
+use testkit::{Client, ClusterBuilder, TestCluster, free_port, wait_until};
 use types::NodeId;
 use vltava_client::environment;
+use wire::{InitProducerIdRequest, MetadataRequest};
 
 use crate::cluster::support::*;
 
@@ -208,6 +209,79 @@ async fn controllers_that_were_formatted_as_initial_voters_begin_no_empty_cluste
     cluster.begin_start(1);
     finish_starts(&mut cluster, &[101, 102, 103, 1]).await;
     assert_works(&cluster, &CONTROLLERS, &["orders".to_owned()]).await;
+}
+
+/// Node 1 misses elections and a producer's id, and then the other two lose their disks.
+#[tokio::test(start_paused = true)]
+async fn repair_reuses_no_leader_epoch_and_no_producer_id() {
+    testkit::simulate();
+    let mut cluster = quiet(combined(3)).dynamic().start().await;
+    create(&cluster, "orders", &[1, 2, 3], &[]).await;
+    let epoch_and_new_producer = async |cluster: &TestCluster| {
+        let mut client = Client::connect(cluster.address(2)).await;
+        let request = InitProducerIdRequest { producer_id: -1, producer_epoch: -1, ..Default::default() };
+        let request = InitProducerIdRequest { transactional_id: None, ..request };
+        let mut response = client.ask(4, &request).await;
+        while response.error_code != 0 {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            response = client.ask(4, &request).await;
+        }
+        let metadata = client.ask(12, &MetadataRequest { topics: None, ..Default::default() }).await;
+        (metadata.topics[0].partitions[0].leader_epoch, response.producer_id)
+    };
+    cluster.stop(1).await;
+    for id in [2, 3, 2, 3] {
+        cluster.restart(id).await;
+    }
+    let before = epoch_and_new_producer(&cluster).await;
+
+    for id in [2, 3] {
+        cluster.kill(id).await;
+        lose_disk(&mut cluster, id);
+        cluster.begin_start(id);
+    }
+    repair(&cluster, 1, without(&[])).await.unwrap();
+    cluster.begin_start(1);
+    finish_starts(&mut cluster, &[1, 2, 3]).await;
+    let after = epoch_and_new_producer(&cluster).await;
+    assert!(after.0 > before.0 && after.1 > before.1, "{before:?} and then {after:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn voters_without_a_log_keep_their_new_ids_when_they_restart_after_the_repair() {
+    testkit::simulate();
+    let mut cluster = quiet(combined(3)).dynamic().start().await;
+    create(&cluster, "orders", &[1, 2, 3], &[]).await;
+    for id in [3, 2, 1] {
+        cluster.kill(id).await;
+    }
+    for id in [2, 3] {
+        cluster.disk(id).remove_dir_all(&log_of(&cluster, id)).unwrap();
+        cluster.begin_start(id);
+    }
+    repair(&cluster, 1, without(&[])).await.unwrap();
+
+    for id in [2, 3] {
+        cluster.kill(id).await;
+        cluster.begin_start(id);
+    }
+    cluster.begin_start(1);
+    finish_starts(&mut cluster, &[1, 2, 3]).await;
+    assert_works(&cluster, &[1, 2, 3], &["orders".to_owned()]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_of_a_wrongly_formatted_node_is_no_reason_to_skip_the_repair() {
+    testkit::simulate();
+    let mut cluster = quiet(separate(3, 1)).dynamic().start().await;
+    for id in [1, 103, 102, 101] {
+        cluster.kill(id).await;
+    }
+    cluster.replace_disk_as_standalone(102);
+    cluster.begin_start(102);
+
+    let error = repair(&cluster, 101, without(&[1, 103])).await.unwrap_err();
+    assert!(matches!(error, RepairError::Unrelated(_)), "{error}");
 }
 
 /// Causes an outage that the seed chooses, and repairs it, beginning on any controller. Returns the plan, unless

@@ -52,6 +52,7 @@ mod reassignment;
 mod rebuilt;
 mod register_broker;
 mod register_controller;
+mod repaired;
 mod scram_credentials;
 mod soft;
 mod store_claim;
@@ -103,6 +104,7 @@ pub use reassignment::{OngoingReassignment, TopicPartitions, list_partition_reas
 pub use rebuilt::RESTORED_EPOCH_STEP;
 pub use register_broker::{MAX_BROKERS, RegisterBroker};
 pub use register_controller::RegisterController;
+pub use repaired::records_after_repair;
 pub use scram_credentials::{AlterScramCredentials, AlteredScramUser, NewScramCredential, scram_record};
 pub use soft::Soft;
 pub use update_features::{FeatureUpdate, UpdateFeatures, UpgradeType};

@@ -123,7 +123,7 @@ impl PartitionRegistration {
 
     /// Reads a partition's record, including Vltava's tagged fields. One field has both the holders and the last
     /// leader's `min.insync.replicas`.
-    pub(super) fn from_record(record: &PartitionRecord) -> PartitionRegistration {
+    pub(crate) fn from_record(record: &PartitionRecord) -> PartitionRegistration {
         let (clean_since, has_doubtful_election) = clean_elections::read(record);
         let mut partition = PartitionRegistration {
             replicas: record.replicas.clone(),

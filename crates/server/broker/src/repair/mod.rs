@@ -68,7 +68,7 @@ pub enum RepairError {
     /// These nodes or addresses may have a better log.
     #[error(
         "could not ask {}, which may have later metadata or a leader: start each, or pass a copy of its \
-         __cluster_metadata-0 with `--copy ID=DIRECTORY`; if its disk is lost for good, pass `--without {}`",
+         __cluster_metadata-0 with `--copy ID=DIRECTORY`; if it is retired or its disk is lost for good, pass `--without {}`",
         .0.join(", "),
         .0.join(",")
     )]
@@ -186,10 +186,14 @@ impl Repair {
 
     /// Chooses the log and the voters. Fails if the repair is not needed, or could lose what a surviving disk has.
     pub fn plan(&self, survey: &Survey) -> Result<RepairPlan, RepairError> {
+        // The survey lists the logs on this machine first, so they win against equal ones. The comparison comes before
+        // the search for a leader, because a node that was formatted by mistake leads a cluster of its own.
+        let outlines: Vec<_> = survey.logs.iter().map(|log| log.outline.clone()).collect();
+        let log_index = best_log(&outlines)?;
         if let Some(leader) = survey.leader() {
             return Err(RepairError::HasLeader(leader));
         }
-        let log_index = self.choose_log(survey)?;
+        self.check_best_log(survey, log_index)?;
         let source = &self.logs[log_index];
 
         let node_id = self.settings.node_id();
@@ -238,11 +242,8 @@ impl Repair {
         plan.new_epoch.write(&self.directory, source, self.clock.now_ms()).map_err(RepairError::Invalid)
     }
 
-    /// The index of the best log, which must be on this machine.
-    fn choose_log(&self, survey: &Survey) -> Result<usize, RepairError> {
-        // The survey lists the logs on this machine first, so they win against equal ones.
-        let outlines: Vec<_> = survey.logs.iter().map(|log| log.outline.clone()).collect();
-        let index = best_log(&outlines)?;
+    /// Fails unless the best log is on this machine, and no node that may have a better one is unaccounted for.
+    fn check_best_log(&self, survey: &Survey, index: usize) -> Result<(), RepairError> {
         let best = &survey.logs[index];
         if index >= self.logs.len() {
             let id = best.outline.node_id;
@@ -257,7 +258,7 @@ impl Repair {
         if best.outline.end.end_offset == 0 {
             return Err(RepairError::NoLog);
         }
-        Ok(index)
+        Ok(())
     }
 
     /// `host:port` of a controller; empty if it lacks the quorum's listener.

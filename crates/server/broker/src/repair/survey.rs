@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use config::key;
 use metadata_files::format::controller_endpoints;
-use quorum::{Endpoint, LogOutline, VoterSet};
+use quorum::{Endpoint, Endpoints, LogOutline, VoterSet};
 use replica_manager::peers::{Role, client_config};
 use types::NodeId;
 use vltava_client::{AdminError, NoReplicaReport, ReplicaAddress, describe_replicas};
@@ -107,11 +107,12 @@ impl Repair {
 
         let broker_listener = &self.settings.listeners().inter_broker_name;
         for log in &self.logs {
-            for (&id, endpoints) in &log.controllers {
-                survey.add_controller(id, self.address_of(endpoints));
+            for (&id, controller) in log.image.controllers().iter() {
+                let address = address_on(&self.listener, &controller.endpoints);
+                survey.add_controller(id, address.unwrap_or_default());
             }
-            for (&id, endpoints) in &log.brokers {
-                let address = endpoints.of(broker_listener).map(Endpoint::address).map(ReplicaAddress::Broker);
+            for (&id, broker) in log.image.brokers().iter() {
+                let address = address_on(broker_listener, &broker.endpoints).map(ReplicaAddress::Broker);
                 survey.nodes.entry(id).or_default().extend(address);
             }
         }
@@ -140,6 +141,12 @@ impl Repair {
         results.extend(requests.into_iter().map(|(address, _)| address).zip(responses));
         results
     }
+}
+
+/// `host:port` of a registered node on one of its listeners.
+fn address_on(listener: &str, endpoints: &[metadata::image::Endpoint]) -> Option<String> {
+    let endpoints = Endpoints::new(endpoints.iter().map(|it| Endpoint::new(&it.listener, &it.host, it.port)));
+    endpoints.of(listener).map(Endpoint::address)
 }
 
 impl Survey {

@@ -425,6 +425,9 @@ impl Driver {
             Output::LostLeadership { epoch } => {
                 // The change of the role is logged with its reason.
                 tracing::debug!(target: "quorum", epoch, "no longer the leader of the metadata quorum");
+                // The first record of that epoch may be truncated, so the next leader decides when this node has
+                // caught up.
+                self.catch_up_to.take_if(|_| self.offered_end == 0);
                 // This stops the controller. Commands whose records are not committed fail with `NOT_CONTROLLER`.
                 self.deactivate();
             }

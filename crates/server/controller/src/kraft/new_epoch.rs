@@ -1,19 +1,20 @@
-//! Writes the result of `vltava quorum repair` into the metadata log of a stopped controller: one control batch, which
-//! begins a new epoch and sets the voters.
+//! Writes the result of `vltava quorum repair` into the metadata log of a stopped controller: a control batch, which
+//! begins a new epoch and sets the voters, and the metadata records that follow a repair.
 //!
-//! Every step leaves a valid log, so the repair can be killed and repeated. The batch is a segment of its own, which
-//! appears in one rename. Files that are replaced go to a subdirectory of the log, which a start ignores.
+//! Every step leaves a valid log, so the repair can be killed and repeated. The batches are a segment of their
+//! own, which appears in one rename. Files that are replaced go to a subdirectory of the log, which a start ignores.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 
-use metadata_files::checkpoint::control_batch;
+use metadata::controller::records_after_repair;
+use metadata_files::checkpoint::{control_batch, push_data};
 use quorum::{
     Completeness, ControlRecord, LOG_IDENTITY_FILE, LeaderChange, LogIdentity, QUORUM_STATE_FILE, QuorumState, VoterSet,
 };
 use runtime::{Disk, Open};
 use storage::LogDirectory;
-use types::{CLUSTER_METADATA, LeaderEpoch, NodeId, TimestampMs, TopicPartition};
+use types::{CLUSTER_METADATA, LeaderEpoch, NodeId, Offset, TimestampMs, TopicPartition};
 
 use super::identity::{COMMITTED_FILE, encode_committed};
 use super::stored::{StoredLog, list_files};
@@ -58,8 +59,7 @@ impl NewEpoch {
         files.end_at_last_batch(source).map_err(failed)?;
 
         let end_offset = source.outline.end.end_offset;
-        let batch = control_batch(end_offset, self.epoch, self.records().iter(), now_ms)?;
-        files.write(&format!("{end_offset:020}.log"), &batch).map_err(failed)?;
+        files.write(&format!("{end_offset:020}.log"), &self.segment(source, now_ms)?).map_err(failed)?;
         // This comes last, because a log that may lack records must not vote as a complete one under the old voters.
         let identity =
             LogIdentity { origin: source.outline.origin, completeness: Completeness::Complete, is_rejoining: false };
@@ -87,6 +87,18 @@ impl NewEpoch {
             files.write(LOG_IDENTITY_FILE, identity.to_line().as_bytes())?;
         }
         files.write(COMMITTED_FILE, &encode_committed(source.outline.committed))
+    }
+
+    /// The batches that continue `source`.
+    fn segment(&self, source: &StoredLog, now_ms: TimestampMs) -> Result<Vec<u8>, String> {
+        let control = self.records();
+        let offset = source.outline.end.end_offset;
+        let mut segment = control_batch(offset, self.epoch, control.iter(), now_ms)?.to_vec();
+
+        let mut records = records_after_repair(&source.image).into_iter();
+        let version = source.image.published().metadata_version().level();
+        push_data(&mut segment, offset + control.len() as Offset, self.epoch, &mut records, version, now_ms)?;
+        Ok(segment)
     }
 
     fn records(&self) -> Vec<ControlRecord> {

@@ -17,7 +17,8 @@ use super::{NewEpoch, StoredLog};
 const LEVEL: i16 = 30;
 
 fn topic(number: Offset) -> MetadataRecord {
-    MetadataRecord::Topic(TopicRecord { name: format!("topic-{number}").into(), ..TopicRecord::default() })
+    let topic_id = Uuid::from_random([number as u8; 16]);
+    MetadataRecord::Topic(TopicRecord { name: format!("topic-{number}").into(), topic_id, ..TopicRecord::default() })
 }
 
 fn directory(disk: &Disk, path: &str) -> Result<LogDirectory, String> {
@@ -123,7 +124,11 @@ fn incomplete_last_write_is_kept_apart_and_other_corruption_is_rejected() {
     let mut corrupt = intact.clone();
     corrupt[intact.len() / 2 + 70] ^= 1;
     disk.write_durably(&segment, &corrupt).unwrap();
-    assert!(repair(&disk, "/own").unwrap_err().contains("is corrupt"));
+    let error = repair(&disk, "/own").unwrap_err();
+    let remedy = error.split_once("`truncate -s ").and_then(|(_, rest)| rest.split_once(' '));
+    let length: usize = remedy.unwrap_or_else(|| panic!("{error}")).0.parse().unwrap();
+    disk.write_durably(&segment, &corrupt[..length]).unwrap();
+    assert!(StoredLog::read(&disk, log, 1).unwrap().outline.end.end_offset > 3, "the remedy keeps earlier records");
 
     let torn = [&intact[..], &intact[..70]].concat();
     disk.write_durably(&segment, &torn).unwrap();

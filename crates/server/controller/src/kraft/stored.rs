@@ -9,9 +9,8 @@ use std::path::{Path, PathBuf};
 use batch::{BatchView, Records};
 use bytes::Bytes;
 use internal_records::MetadataRecord;
-use quorum::{
-    CheckpointName, ControlRecord, Endpoint, Endpoints, EpochEnd, EpochStart, LogOutline, SnapshotId, Stage, VoterSet,
-};
+use metadata::ClusterImage;
+use quorum::{CheckpointName, ControlRecord, EpochEnd, EpochStart, LogOutline, SnapshotId, Stage, VoterSet};
 use runtime::Disk;
 use storage::inspect::{BatchFile, Found, base_offset};
 use types::{LeaderEpoch, NodeId, Offset};
@@ -30,10 +29,10 @@ pub struct StoredLog {
     pub lost: Option<EpochEnd>,
     /// The latest voters in the log; `None` in a static quorum.
     pub voters: Option<VoterSet>,
-    /// The listeners of the registered brokers.
-    pub brokers: BTreeMap<NodeId, Endpoints>,
-    /// The listeners of the registered controllers.
-    pub controllers: BTreeMap<NodeId, Endpoints>,
+    /// The result of all its records, committed or not.
+    pub image: ClusterImage,
+    /// The last epoch was begun by a repair, and not by an election.
+    is_repaired: bool,
     /// The complete snapshots, oldest first.
     pub(super) snapshots: Vec<SnapshotId>,
     /// The segments that have the log's batches, oldest first, each with the length of those batches.
@@ -54,11 +53,8 @@ impl StoredLog {
         log.snapshots = snapshots;
         let snapshot = log.snapshots.last().copied();
         if let Some(id) = snapshot {
-            let mut register = |record| {
-                log.register(record);
-                Ok(())
-            };
-            let checkpoint = stream_checkpoint(disk, &path.join(id.file_name()), &mut register)?;
+            let mut apply = |record| log.apply(&record);
+            let checkpoint = stream_checkpoint(disk, &path.join(id.file_name()), &mut apply)?;
             checkpoint.quorum.into_iter().for_each(|record| log.note_control(record));
         }
         let snapshot = snapshot.map(|id| EpochEnd { epoch: id.epoch, end_offset: id.end_offset }).unwrap_or_default();
@@ -104,8 +100,9 @@ impl StoredLog {
                 if corruption.is_some() || batch.base_offset() != expected {
                     let (path, position) = corruption.unwrap_or((path, length));
                     return Err(format!(
-                        "{} is corrupt or lacks records at byte {position}: start and stop its node, which recovers \
-                         what it can, or move the directory away to give that log up",
+                        "{0} is corrupt or lacks records at byte {position}: to keep the records before it, make a \
+                         copy of the directory, run `truncate -s {position} {0}` and remove the later segments; to \
+                         give up the whole log, move the directory away",
                         path.display()
                     ));
                 }
@@ -146,39 +143,23 @@ impl StoredLog {
         // A controller writes metadata records only when the first record of its epoch is committed.
         if let Some(start) = outline.epochs.last().filter(|start| start.start_offset < batch.base_offset()) {
             let is_epoch_start = start.start_offset == 0 || outline.epochs.len() > 1;
-            if is_epoch_start {
+            if is_epoch_start && !self.is_repaired {
                 outline.committed = EpochEnd { epoch, end_offset: start.start_offset + 1 };
             }
         }
-        decode_batch(bytes, &(from..Offset::MAX), &mut |_, record| {
-            self.register(record);
-            Ok(())
-        })
+        decode_batch(bytes, &(from..Offset::MAX), &mut |_, record| self.apply(&record))
     }
 
     fn note_control(&mut self, record: ControlRecord) {
-        if let ControlRecord::Voters(voters) = record {
-            self.voters = Some(voters);
+        match record {
+            ControlRecord::Voters(voters) => self.voters = Some(voters),
+            ControlRecord::LeaderChange(change) => self.is_repaired = change.granting_voters.is_empty(),
+            _ => {}
         }
     }
 
-    /// Applies a record that registers or unregisters a node.
-    fn register(&mut self, record: MetadataRecord) {
-        match record {
-            MetadataRecord::RegisterBroker(broker) => {
-                let listeners = broker.end_points.iter().map(|it| Endpoint::new(&it.name, &it.host, it.port));
-                self.brokers.insert(broker.broker_id, Endpoints::new(listeners));
-            }
-            MetadataRecord::RegisterController(controller) => {
-                let listeners = controller.end_points.iter().map(|it| Endpoint::new(&it.name, &it.host, it.port));
-                self.controllers.insert(controller.controller_id, Endpoints::new(listeners));
-            }
-            MetadataRecord::UnregisterBroker(broker) => drop(self.brokers.remove(&broker.broker_id)),
-            MetadataRecord::UnregisterController(controller) => {
-                self.controllers.remove(&controller.controller_id);
-            }
-            _ => {}
-        }
+    fn apply(&mut self, record: &MetadataRecord) -> Result<(), String> {
+        self.image.apply(record).map_err(|error| error.to_string())
     }
 }
 
