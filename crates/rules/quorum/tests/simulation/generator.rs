@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime};
 
 use quorum::{Input, Quorum};
-use types::{NodeId, Uuid};
+use types::NodeId;
 
 use super::disk::Disk;
 use super::plan::Plan;
@@ -210,12 +210,9 @@ impl Run {
             return false;
         }
 
-        let old = &world.disks[&id];
+        let old = world.disks[&id].clone();
         let new = match fault {
-            Fault::NewDisk => {
-                let directory = Uuid::from_random((u128::from(world.random.next()) << 72).to_be_bytes());
-                Disk { directory: Some(directory), ..Disk::formatted(None) }
-            }
+            Fault::NewDisk => world.new_disk(),
             Fault::RemovedLog => Disk { directory: old.directory, ..Disk::default() },
             // If all initial voters were formatted so, they would be a new cluster.
             Fault::RepeatedFormat if id > 1 && id <= world.plan.voters => world.plan.formatted_disk(id),
@@ -223,7 +220,7 @@ impl Run {
                 let known = old.start_offset()..old.committed.map_or(0, |committed| committed.end_offset);
                 let starts = old.log.iter().map(|batch| batch.base_offset).filter(|start| known.contains(start));
                 let Some(end_offset) = world.random.pick(&Vec::from_iter(starts)) else { return false };
-                let mut disk = old.clone();
+                let mut disk = old;
                 disk.truncate(end_offset);
                 disk
             }

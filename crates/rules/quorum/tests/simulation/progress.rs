@@ -5,10 +5,10 @@ use quorum::{
     Abstention, Completeness, ControlRecord, LeaderChange, LogIdentity, LogOutline, Quorum, QuorumState, Standing,
     Verdict, VoterSet, best_log,
 };
-use types::{NodeId, Offset};
+use types::{NodeId, Offset, Uuid};
 
 use crate::script::LISTENER;
-use crate::simulation::disk::Batch;
+use crate::simulation::disk::{Batch, Disk};
 use crate::simulation::world::World;
 
 /// Longer than an election and a commit take for a healthy majority, with split votes and slow clocks.
@@ -128,6 +128,16 @@ impl World {
 
         let controllers = self.plan.controllers();
         let id = if controllers.contains(&best) { best } else { controllers[0] };
+        // The command rejects an empty initial voter, which would take a new directory id, until it is formatted anew.
+        for &other in controllers.iter().filter(|other| **other != id) {
+            let quorum = self.quorum(other).expect("it runs");
+            if self.end_offset(other) == 0 && quorum.kraft_version() == 1 && quorum.is_voter() {
+                self.kill(other);
+                let disk = self.new_disk();
+                self.replace_disk(other, disk);
+                self.start(other);
+            }
+        }
         let epoch = 1 + self.ids().iter().filter_map(|id| self.quorum(*id)).map(Quorum::epoch).max().expect("a node");
         let voters = controllers.iter().map(|id| self.plan.options(*id, &self.hosts, &self.disks[id]).local_voter());
         let voters = VoterSet::new(voters).expect("valid");
@@ -145,6 +155,12 @@ impl World {
         self.checker.repaired(id, epoch, &disk);
         self.replace_disk(id, disk);
         self.start(id);
+    }
+
+    /// An empty disk, formatted with `--no-initial-controllers`.
+    pub fn new_disk(&mut self) -> Disk {
+        let directory = Uuid::from_random((u128::from(self.random.next()) << 72).to_be_bytes());
+        Disk { directory: Some(directory), ..Disk::formatted(None) }
     }
 
     /// One line for each node, for the message of a failure.
