@@ -301,11 +301,18 @@ def merged_keys(it: Pipeline) -> None:
     it.fails("share a key")
 
 
+def misspelt_column(it: Pipeline) -> None:
+    """Under the connector's own name, an exclusion that would hide nothing stops a new capture."""
+    it.sql("CREATE TABLE t (id int PRIMARY KEY, ssn text); INSERT INTO t VALUES (1, 'secret')")
+    it.start({"connector.class": "mysql", "column.exclude.list": f"{it.name}.t.sn"})
+    it.fails("is no column of a captured table")
+
+
 SHORT: list[Callable[[Pipeline], None]] = [shop, types, rollbacks, behind, identity, settings, mysql_failures.purged,
                                            mysql_edges.swapped, truncated, mysql_history.history,
                                            mysql_pipelines.copied, mysql_pipelines.coverage,
                                            mysql_repairs.repaired, mysql_repairs.restored, mysql_repairs.indexes,
-                                           mysql_failures.reset_while_running]
+                                           mysql_failures.reset_while_running, misspelt_column]
 ALL = [*SHORT, unreadable, warnings, formats, signals, busy, modes, merged_keys, *mysql_edges.SCENARIOS,
        *mysql_ddl.SCENARIOS, *mysql_history.SCENARIOS, *mysql_pipelines.SCENARIOS, types_without_names,
        *mysql_repairs.SCENARIOS, *mysql_failures.SCENARIOS]

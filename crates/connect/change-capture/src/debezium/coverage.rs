@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use connect_api::{Config, Pattern, Result, SourceOffset};
+use connect_api::{Config, Error, Pattern, Result, SourceOffset};
 
-use super::selection::{Patterns, Selection};
+use super::keys::has_short_name;
+use super::selection::{Patterns, Selection, is_one_name};
 use crate::incremental::{Cause, Effect, Queue, Repairs};
 
 /// The key of the source offset for the include and exclude lists, as JSON text.
@@ -160,6 +161,19 @@ impl Unmatched {
             config.warnings().warn(&entry.warning(), message);
         }
         Ok(Unmatched(entries))
+    }
+
+    /// Fails if an exclusion or a mask names a column that does not exist, because the column that it means would be
+    /// published. This is for a start without an offset: later, the column may have been dropped or renamed.
+    pub(crate) fn reject_misspelt_columns(&self, config: &Config) -> Result<()> {
+        let hides = |entry: &&Entry| entry.key == "column.exclude.list" || entry.key.starts_with("column.mask.");
+        match self.0.iter().filter(hides).find(|entry| is_one_name(&entry.text)) {
+            Some(Entry { key, text, .. }) if has_short_name(config) => Err(Error::fatal(format!(
+                "`{text}` in `{key}` is no column of a captured table, so it would hide nothing; correct it to \
+                 SCHEMA.TABLE.COLUMN, or write `({text})` for a column that does not exist yet"
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// The patterns of [`TABLE_LIST`].

@@ -74,6 +74,16 @@ impl Patterns {
     }
 }
 
+/// A pattern without its anchors, and with plain dots.
+fn unescaped(pattern: &str) -> String {
+    pattern.trim_matches(['^', '$']).replace(r"\.", ".").replace("[.]", ".")
+}
+
+/// Whether a pattern spells out one name, without wildcards or groups.
+pub(super) fn is_one_name(pattern: &str) -> bool {
+    !unescaped(pattern).contains(['*', '+', '?', '|', '(', '[', '{', '\\'])
+}
+
 /// An include list or an exclude list.
 pub(crate) struct Filter {
     include: Patterns,
@@ -98,7 +108,6 @@ impl Filter {
 
     /// Whether the include list has this very name, and not only a pattern for it.
     fn names_exactly(&self, name: &str) -> bool {
-        let unescaped = |pattern: &str| pattern.trim_matches(['^', '$']).replace(r"\.", ".").replace("[.]", ".");
         self.include.0.iter().any(|(text, _)| unescaped(text).eq_ignore_ascii_case(name))
     }
 }

@@ -163,6 +163,9 @@ impl Capture {
         // Debezium.
         let is_takeover = stored.as_ref().is_some_and(|stored| stored.position.file_id.is_none());
         let tables = Box::pin(self.check(is_takeover)).await?;
+        if previous.is_none() {
+            self.unmatched.reject_misspelt_columns(&settings.config)?;
+        }
 
         // A loss id identifies a restore or a failover of the Kafka cluster, which may have lost the last records of
         // any table. Without an offset, only the tables whose topics have had records are affected. `streams` is false

@@ -169,6 +169,9 @@ impl Capture {
         let all = Vec::from_iter(captured.iter().map(names));
         // `"schema"` selects the keys `schema.include.list` and `schema.exclude.list` for the level above the tables.
         self.unmatched = Unmatched::find(config, "schema", &all)?;
+        if self.previous.is_none() {
+            self.unmatched.reject_misspelt_columns(config)?;
+        }
         // This remembers the excluded and masked columns. A column with the same name that is not hidden then gets a
         // warning.
         coverage::note_hidden(&settings.selection, &all)?;

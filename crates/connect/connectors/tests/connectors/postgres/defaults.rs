@@ -90,6 +90,32 @@ async fn value_that_would_become_null_and_a_hidden_key_stop_the_task() {
 }
 
 #[tokio::test]
+async fn misspelt_exclusion_or_mask_stops_a_new_capture_before_its_first_row() {
+    let sql = "CREATE TABLE t (id int PRIMARY KEY, ssn text); INSERT INTO t VALUES (1, 'secret')";
+    let Some(mut fixture) = Fixture::new(sql, &[SHORT_NAME]).await else { return };
+    let (exclusions, mask) = ("column.exclude.list", "column.mask.hash.SHA-256.with.salt.pepper");
+    for (key, name) in [(mask, r"public\.t\.sn"), (exclusions, "t.ssn"), (exclusions, "public.ts.ssn")] {
+        fixture.set(&[(key, name)]);
+        fixture.start().await.unwrap();
+        let error = fixture.failure().await;
+        assert!(error.message.contains(&format!("`({name})`")) && !error.message.contains("pepper"), "{error}");
+        fixture.crash().await;
+        fixture.set(&[(key, &format!("({name})"))]);
+    }
+
+    fixture.set(&[(exclusions, "public.t.ssn")]);
+    fixture.start().await.unwrap();
+    assert!(!format!("{:?}", fixture.take(1).await).contains("secret"));
+    fixture.drain().await;
+    fixture.crash().await;
+
+    // The exclusion of a dropped column does not stop a restart.
+    fixture.db.execute("ALTER TABLE t DROP COLUMN ssn; INSERT INTO t VALUES (2)").await;
+    fixture.start().await.unwrap();
+    assert!(fixture.drain().await.iter().any(|record| record.key.value.to_string() == "Struct{id=2}"));
+}
+
+#[tokio::test]
 async fn partitioned_table_is_followed_under_its_own_name() {
     let Some(mut fixture) = Fixture::new(PARTITIONED, &[SHORT_NAME, ("table.include.list", "public.low")]).await else {
         return;
