@@ -100,7 +100,9 @@ def test_upgrade(machines, folder):
                       f"apt-get install -qq {earlier}\n"))
     for step in steps("how-to/security.md#your-own-files")[:3]:
         machines.run(step)
-    machines.follow("how-to/secure-platform.md#add-an-application")
+    # This cluster has no registry.
+    for step in steps("how-to/secure-platform.md#add-an-application"):
+        machines.run(Step(step.commands, step.output.replace(" shop/registry-client.properties,", "")))
     acknowledged = fill_orders(machines)
     before = running_programs(machines)
 
