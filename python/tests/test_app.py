@@ -82,15 +82,20 @@ def test_operator_overflows_the_output_and_closes_the_application(new_app, kafka
     assert len(kafka_broker.consume("out")) == 50
 
 
-def test_row_in_the_wrong_partition_is_reported(new_app, kafka_broker, caplog):
+@pytest.mark.parametrize("is_table", [True, False])
+def test_misplaced_record_always_stops_a_join_with_a_repartition_topic(new_app, kafka_broker, is_table):
     kafka_broker.create_topic("rows", 2)
-    for partition in (0, 1, 0, 1):
+    for partition in (0, 1):
         kafka_broker.produce("rows", "1", "a", partition=partition)
     app = new_app(check_partitions=False)
-    app.stream("in").repartition("moved").join(app.table("rows"), vs.right())
-    with app:
-        wait_until(app.metrics, lambda it: it.processed >= 10)
-    assert caplog.text.count("a row is not in the partition of its key") == 1
+    moved = app.stream("in").repartition("moved")
+    if is_table:
+        moved.join(app.table("rows"), vs.right())
+    else:
+        moved.join(app.stream("rows"), vs.right(), window=vs.join_window(3600, grace=3600), name="pairs")
+    with pytest.raises(vs.StreamsError, match="not in the partition of its key") as raised:
+        app.run(60)
+    assert vs.position(raised.value).topic == "rows"
 
 
 @pytest.mark.parametrize("misplaced", ["events", "rows"])

@@ -87,7 +87,8 @@ class App:
     Streams' keys, and takes precedence. Each process on a machine needs its own `state_dir`.
 
     `check_partitions` stops the application at a record of a joined topic that is not in the murmur2 partition of its
-    key. Turn it off only if all joined topics share another partitioner, and none is a repartition topic.
+    key. Turn it off only if all joined topics share another partitioner. A join with a repartition topic is always
+    checked.
 
     A record fails if `map_values` or a joiner returns `None` instead of a value or `DELETE`. `on_none="delete"` makes
     that a tombstone.

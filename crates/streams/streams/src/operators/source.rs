@@ -89,8 +89,7 @@ impl<K: Data, V: Data> Source for StreamSource<K, V> {
         cx.with_state(self.decoded, |cx, decoded| match decoded {
             (Some(key), Some(value)) => {
                 // `hashed_inputs` are the inputs whose keys must have been partitioned with murmur2.
-                if cx.config.checks_partitions
-                    && !cx.config.hashed_inputs.is_empty()
+                if !cx.config.hashed_inputs.is_empty()
                     && let Some(bytes) = record.key
                 {
                     self.check_partition(cx, key, bytes)?;

@@ -78,32 +78,19 @@ impl Context {
         Ok(())
     }
 
-    /// Fails, or warns once for each topic, if the current record is not in the partition that murmur2 gives `key`. A
-    /// repartition topic uses murmur2, so a join with one would miss the record. Only a topology with
-    /// `check_partitions` fails. Without it, only the sources of tables call this.
+    /// Fails if the current record is of a joined topic, and not in the partition that murmur2 gives `key`.
     pub fn check_partition(&mut self, key: &[u8]) -> Flow {
-        // `hashed_inputs` has the joined topics that must be partitioned by murmur2, with their partition counts.
         let is_misplaced = |(topic, partitions): &(_, i32)| {
             self.record.topic == Some(*topic) && Route::of_key(Some(key)).partition(*partitions) != Some(self.partition)
         };
-        let Some(index) = self.config.hashed_inputs.iter().position(is_misplaced) else { return Ok(()) };
-        if self.config.checks_partitions {
-            let problem = "the record is not in the partition of its key, so a join would miss it; produce with murmur2 \
-                (librdkafka: partitioner=murmur2_random) and the same key bytes, or read the topic as a stream and \
-                call `repartition`; if all joined topics share another partitioner, turn off `check_partitions`";
-            // The error handler cannot skip a `fatal` error.
-            return Err(self.fatal(FailureKind::Process, problem.into()));
+        if !self.config.hashed_inputs.iter().any(is_misplaced) {
+            return Ok(());
         }
-        // Removing the topic ends its checks, so the task warns only once.
-        let (topic, _) = self.config.hashed_inputs.swap_remove(index);
-        tracing::warn!(
-            topic = &**self.topic_name(topic),
-            partition = self.partition,
-            offset = self.record.offset,
-            "a row is not in the partition of its key, so joins after a repartition miss it; produce with murmur2 and \
-             the same key bytes, or read the topic as a stream and call `repartition` and `to_table`"
-        );
-        Ok(())
+        let problem = "the record is not in the partition of its key, so a join would miss it; produce with murmur2 \
+            (librdkafka: partitioner=murmur2_random) and the same key bytes, or read the topic as a stream and \
+            call `repartition`; if all joined topics share another partitioner, turn off `check_partitions`";
+        // The error handler cannot skip a `fatal` error.
+        Err(self.fatal(FailureKind::Process, problem.into()))
     }
 
     fn log_drop(&self, log: &RateLimitedLog, event: &dyn Display) {

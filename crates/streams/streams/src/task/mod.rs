@@ -81,8 +81,6 @@ pub(crate) struct TaskConfig {
     pub limits: Option<Arc<OutputLimits>>,
     /// The inputs whose keys must have been partitioned by murmur2, with their partition counts.
     pub hashed_inputs: Vec<(TopicId, i32)>,
-    /// Whether a misplaced record of those inputs is an error. Otherwise only a table's row causes a warning.
-    pub checks_partitions: bool,
     pub host: Option<Arc<dyn Host>>,
     /// Once it is set, the task takes no further record.
     pub is_stopping: Arc<AtomicBool>,

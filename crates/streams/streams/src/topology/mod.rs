@@ -45,7 +45,8 @@ impl Topology {
     }
 
     /// Stops the application at a record of a joined topic that is not in the partition that Kafka's default
-    /// partitioner gives its key. Kafka Streams does not check this, and its joins miss such records.
+    /// partitioner gives its key. Without this call, only topics that are joined with a repartition topic are checked,
+    /// because the others may share another partitioner.
     pub fn check_partitions(&self) {
         self.edit().checks_partitions = true;
     }

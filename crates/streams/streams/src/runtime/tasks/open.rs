@@ -111,7 +111,7 @@ impl Tasks {
         let is_internal = |topic: &TopicId| plan.topics[topic.0].kind != TopicKind::External;
         // For these inputs, the task checks that each key is in the partition that murmur2 gives it. A repartition
         // topic uses that partitioner, so a topic that is joined with one must too. `checks_partitions` extends the
-        // check to all joined topics, and makes a misplaced record an error.
+        // check to all joined topics.
         let hashed = subtopology
             .copartition_groups
             .iter()
@@ -123,7 +123,6 @@ impl Tasks {
         // save the changelogs' positions, which only transactions keep exact, and their lowest `min.compaction.lag.ms`.
         let options = TaskConfig {
             hashed_inputs: hashed.filter_map(|topic| Some((*topic, info(*topic)?.partitions))).collect(),
-            checks_partitions: plan.checks_partitions,
             cache_bytes: config.cache_bytes,
             max_idle_ms,
             error_handler: config.error_handler.clone(),
