@@ -39,7 +39,7 @@ pub(super) struct Machine {
     /// The owner of the latest process.
     pub(super) owner: Owner,
     executor: Executor,
-    network: Network,
+    pub(super) network: Network,
     bucket: bucket_client::Simulated,
     settings: Settings,
     workers: usize,
@@ -114,11 +114,6 @@ impl Machine {
     /// Advances the machine's clock from one true time to another.
     pub(super) fn advance_clock(&self, from: Duration, to: Duration) {
         self.clock.advance(self.clock_rate.own_time(to) - self.clock_rate.own_time(from));
-    }
-
-    /// Is the link to another machine cut in at least one direction, at this true time?
-    pub(super) fn is_cut_from(&self, other: NodeId, now: Duration) -> bool {
-        self.network.cut_until(self.id, other).max(self.network.cut_until(other, self.id)) > now
     }
 
     /// Whether the process has joined the cluster and is not shutting down.

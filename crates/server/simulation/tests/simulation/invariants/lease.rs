@@ -25,8 +25,28 @@ struct Seen {
     last_run: Duration,
     /// The last period of at least `MAX_LOSS` in which it did not run.
     pause: Range<Duration>,
-    /// Since when it cannot exchange messages with any other node.
-    cut_off: Option<Duration>,
+    /// Since when each of its links is cut, by sender and receiver.
+    cuts: BTreeMap<(NodeId, NodeId), Duration>,
+}
+
+impl Seen {
+    /// Whether one direction to each other node has been cut for more than `MAX_LOSS`. Two cuts in opposite directions
+    /// do not add up, because a request can get out before the second, and its response arrive after the first.
+    fn is_cut_off(&mut self, machines: &[Machine], id: NodeId, now: Duration) -> bool {
+        let mut is_cut_off = true;
+        for other in machines.iter().filter(|it| it.id != id) {
+            let mut is_cut_from_other = false;
+            for link @ (from, to) in [(id, other.id), (other.id, id)] {
+                if other.network.cut_until(from, to) > now {
+                    is_cut_from_other |= now > *self.cuts.entry(link).or_insert(now) + MAX_LOSS;
+                } else {
+                    self.cuts.remove(&link);
+                }
+            }
+            is_cut_off &= is_cut_from_other;
+        }
+        is_cut_off
+    }
 }
 
 #[derive(Default)]
@@ -45,10 +65,9 @@ impl Leases {
             seen.pause = seen.last_run..now;
         }
         seen.last_run = now;
-        let is_cut_off = machines.iter().all(|it| it.id == node.id || it.is_cut_from(node.id, now));
-        seen.cut_off = is_cut_off.then(|| seen.cut_off.unwrap_or(now));
+        let is_cut_off = seen.is_cut_off(machines, node.id, now);
         let is_only_voter = || node.kraft.is_active_here() && node.kraft.status().report().voters <= 1;
-        if acknowledges_alone && seen.cut_off.is_some_and(|since| now > since + MAX_LOSS) && !is_only_voter() {
+        if acknowledges_alone && is_cut_off && !is_only_voter() {
             violated(format!("P13: node {} is cut off and keeps its lease", node.id));
         }
         if now < seen.next_check && !has_new_image && now > seen.pause.end + INTERVAL {
