@@ -11,9 +11,14 @@ use super::{Scrubber, Unavailable};
 
 impl Scrubber {
     /// Has the replica on `node` verify its committed log, and checks that it has each of this log's intact batches
-    /// that compaction has not removed. It fails with `Absent` if that replica is down or lacks records, or if this log
-    /// cannot be read.
-    pub(super) async fn compare_with(&self, node: NodeId, partition: &Partition) -> Result<(), Unavailable> {
+    /// from `start` on that compaction has not removed. It fails with `Absent` if that replica is down or lacks
+    /// records, or if this log cannot be read.
+    pub(super) async fn compare_with(
+        &self,
+        node: NodeId,
+        partition: &Partition,
+        start: Offset,
+    ) -> Result<(), Unavailable> {
         let end = partition.high_watermark();
         // `own.known` is the offset below which this log has gaps of a known cause, such as compaction.
         let own = self.gap_limits(partition).await.ok_or(Unavailable::Absent)?;
@@ -22,10 +27,10 @@ impl Scrubber {
             true => end,
             false => self.others(partition).known_gaps_on(node).await.max(own.known).min(end),
         };
-        self.others(partition).verify_on(node, 0..offset, Gaps::Allowed).await?;
+        self.others(partition).verify_on(node, start..offset, Gaps::Allowed).await?;
         loop {
             // Retention may delete local segments during the comparison.
-            offset = offset.max(partition.local_start());
+            offset = offset.max(start).max(partition.local_start());
             if offset >= end {
                 return Ok(());
             }

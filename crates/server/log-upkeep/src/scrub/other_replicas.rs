@@ -109,6 +109,17 @@ impl OtherReplicas<'_> {
         Ok(false)
     }
 
+    /// The offset from which another replica needs this log's records on its disk, to take this log's place. Replicas
+    /// roll their segments at different offsets, so it may have deleted records that the object store has.
+    pub(super) async fn needed_from(self, node: NodeId) -> Offset {
+        let (start, tiered_end) = (self.partition.local_start(), self.partition.log().tiered_end());
+        let is_deleted = |report: ReplicaReport| report.error_code == ErrorCode::OffsetOutOfRange.code();
+        if start < tiered_end && self.query(node, start..start + 1, Gaps::Allowed, false).await.is_ok_and(is_deleted) {
+            return tiered_end;
+        }
+        start
+    }
+
     /// The offset below which another replica has gaps of a known cause; 0 if it does not say.
     pub(super) async fn known_gaps_on(self, node: NodeId) -> Offset {
         // The empty range reads nothing. Each response has the replica's limits.

@@ -262,12 +262,13 @@ async fn can_be_replaced(scrubber: &Scrubber, partition: &Partition, gaps: Gaps)
 
 /// Checks that another replica has this log's records, and also those in its holes.
 async fn check_source(scrubber: &Scrubber, partition: &Partition, node: NodeId) -> Result<(), Unavailable> {
-    scrubber.compare_with(node, partition).await?;
+    let start = scrubber.others(partition).needed_from(node).await;
+    scrubber.compare_with(node, partition, start).await?;
     // A segment that is corrupt only when gaps are rejected has a hole.
     for (base, _) in partition.corrupt_segments().into_iter().filter(|(_, gaps)| *gaps == Gaps::Rejected) {
         let end =
             partition.log().segment_range(base).map_or(base, |segment| segment.end.min(partition.high_watermark()));
-        scrubber.others(partition).verify_on(node, base..end, Gaps::Rejected).await?;
+        scrubber.others(partition).verify_on(node, base.max(start)..end, Gaps::Rejected).await?;
     }
     Ok(())
 }

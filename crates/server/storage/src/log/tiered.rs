@@ -163,9 +163,14 @@ impl Log {
         self.tiered_end.store(offset, Ordering::Release);
     }
 
+    /// The offset below which the object store is known to have the local records; 0 if the log is not tiered.
+    pub fn tiered_end(&self) -> Offset {
+        if self.is_tiered() { self.tiered_end.load(Ordering::Acquire) } else { 0 }
+    }
+
     /// The offset below which the cleaner may run.
     pub(super) fn cleanable_end(&self) -> Offset {
-        if self.is_tiered() { self.tiered_end.load(Ordering::Acquire) } else { Offset::MAX }
+        if self.is_tiered() { self.tiered_end() } else { Offset::MAX }
     }
 
     /// Returns true if some records are only in the object store.

@@ -265,6 +265,38 @@ fn gap_waits_for_every_replica_and_is_then_repaired_or_uploaded() {
     }
 }
 
+/// `B` cannot repair its only segment in place, because the records of its first hole are only in the store.
+#[test]
+fn leader_gives_up_its_corrupt_log_although_the_other_replica_has_deleted_the_tiered_part() {
+    let mut world = start(0, &[A, B], &[("remote.storage.enable", "true"), ("local.retention.ms", "20000")]);
+    (0..3).for_each(|number| put(&mut world, "key", Some(&number.to_string())));
+    let node = world.executor.enter(world.machine(A).owner);
+    world.replica(A).unwrap().log().roll().unwrap();
+    drop(node);
+    world.run_for(15_000);
+    (3..6).for_each(|number| put(&mut world, "key", Some(&number.to_string())));
+    world.wait_for("the first segment stays", WAIT_MS, |world| world.replica(A).unwrap().local_start() == 3);
+    configure(&mut world, Some(TOPIC), &[("local.retention.ms", "3600000")]);
+
+    world.kill(B);
+    world.invariants.corrupt_brokers().insert(B);
+    for hole in [1, 4] {
+        let segment = &segments(&world, B)[0];
+        assert!((0..99).any(|seed| remove_batches(&world, B, segment, &Random::seeded(seed), |it| it == hole)));
+    }
+    forget_gaps(&world, B);
+    world.restart(B);
+    world.settle();
+    world.stop(A);
+    world.restart(A);
+    world.settle();
+    assert_eq!(world.registration().leader, B);
+
+    configure(&mut world, Some(TOPIC), SHORT_RETENTION);
+    drain(&mut world);
+    assert_eq!(committed(&mut world).len(), 6);
+}
+
 #[test]
 fn gap_of_an_only_replica_waits_for_the_operator() {
     let mut world = with_hole(&[A], &[A]);
