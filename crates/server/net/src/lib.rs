@@ -25,5 +25,5 @@ mod wake_chain;
 mod wake_filter;
 
 pub use listener::{Limits, Listener, ListenerError, Stops, UnauthenticatedLimits};
-pub use open_connections::OpenConnections;
+pub use open_connections::{OpenConnections, Registration};
 pub use service::{AcceptDecision, Answer, ConnectionInfo, PeerBudgets, Reply, ResponsePart, Segments, Service};

@@ -14,7 +14,7 @@
 mod files;
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -42,7 +42,7 @@ struct Shared {
     /// The number of unauthenticated connections.
     unauthenticated: AtomicUsize,
     /// The connections that are not evicted, by id. Newer connections have higher ids.
-    entries: Mutex<HashMap<u64, Arc<Entry>>>,
+    entries: Mutex<BTreeMap<u64, Arc<Entry>>>,
     /// The files of unread responses, by the id of their connection.
     unsent_files: Mutex<HashMap<u64, Arc<[File]>>>,
 }
@@ -68,7 +68,7 @@ pub(crate) enum EvictionCause {
 
 /// Keeps one connection in [`OpenConnections`]. It must outlive the memory that it accounts for.
 #[derive(Debug)]
-pub(crate) struct Registration {
+pub struct Registration {
     all: OpenConnections,
     id: u64,
     entry: Arc<Entry>,
@@ -132,13 +132,7 @@ impl OpenConnections {
     }
 
     /// Registers a new connection. `abort` is cancelled when it must close.
-    pub(crate) fn register(
-        &self,
-        id: u64,
-        from: IpAddr,
-        abort: CancellationToken,
-        socket: Interrupter,
-    ) -> Registration {
+    pub fn register(&self, id: u64, from: IpAddr, abort: CancellationToken, socket: Interrupter) -> Registration {
         let entry = Arc::new(Entry {
             from,
             memory: self.0.account.charge(0),
@@ -288,7 +282,7 @@ impl Registration {
     }
 
     /// Marks the connection as authenticated.
-    pub(crate) fn admit(&self) {
+    pub fn admit(&self) {
         if !self.entry.is_authenticated.swap(true, Ordering::Relaxed) {
             self.all.0.unauthenticated.fetch_sub(1, Ordering::SeqCst);
         }
@@ -305,7 +299,7 @@ impl Registration {
     }
 
     /// Marks the connection as coming from another node of the cluster.
-    pub(crate) fn mark_as_peer(&self) {
+    pub fn mark_as_peer(&self) {
         self.entry.is_peer.store(true, Ordering::Relaxed);
     }
 

@@ -11,9 +11,10 @@ use std::time::Duration;
 use broker::parts::Listeners;
 use broker_state::node::Node;
 use bytes::BytesMut;
-use net::{Answer, ConnectionInfo, Reply, ResponsePart, Service};
+use net::{Answer, ConnectionInfo, Registration, Reply, ResponsePart, Service};
 use replica_manager::peers::Role;
 use request_path::router::Router;
+use runtime::Interrupter;
 use tasks::BoxFuture;
 use tasks::executor::Owner;
 use tokio_util::sync::CancellationToken;
@@ -135,11 +136,16 @@ impl Listener {
     /// Serves a connection in a task of the current owner.
     pub(super) fn accept(self, info: ConnectionInfo, end: End) {
         let Connections { tracker, stop, cut } = self.connections;
+        // The node closes connections through its registry, as when it has been replaced as a leader.
+        let cut = cut.child_token();
+        let open = &self.router.node.memory.connections;
+        let registration = open.register(info.id, info.peer.ip(), cut.clone(), Interrupter::default());
+        registration.admit();
         tasks::spawn(tracker.track_future(async move {
             tokio::select! {
                 biased;
                 () = cut.cancelled() => {}
-                () = serve(&self.router, info, end, &stop, self.is_strict) => {}
+                () = serve(&self.router, info, end, &registration, &stop, self.is_strict) => {}
             }
         }));
     }
@@ -153,7 +159,14 @@ struct InFlight {
 /// The node's end, which keeps to the rules of `net::Connection`: requests that are at hand together are started one
 /// after the other unless the service is behind, and then their appends are flushed; responses keep the order of
 /// the requests.
-async fn serve(router: &Router, info: ConnectionInfo, mut end: End, stop: &CancellationToken, is_strict: bool) {
+async fn serve(
+    router: &Router,
+    info: ConnectionInfo,
+    mut end: End,
+    registration: &Registration,
+    stop: &CancellationToken,
+    is_strict: bool,
+) {
     // A controller closes its quorum connections when it stops, and a broker those that its stale metadata would mislead.
     let mut may_close = router.for_controllers || !is_strict;
     let session = router.connected(info);
@@ -205,6 +218,9 @@ async fn serve(router: &Router, info: ConnectionInfo, mut end: End, stop: &Cance
 
             if started > 0 {
                 router.flush_appends(&session);
+                if router.peer_budgets(&session).is_some() {
+                    registration.mark_as_peer();
+                }
             }
             if has_closed {
                 router.closed(&session);

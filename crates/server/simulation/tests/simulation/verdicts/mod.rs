@@ -324,6 +324,12 @@ fn health_reports_a_replaced_leader_with_a_full_disk() {
     run_all([4128624843109].into_iter());
 }
 
+/// The consumer would otherwise stay, because its fetches get no error.
+#[test]
+fn replaced_leader_with_stale_metadata_disconnects_its_consumer() {
+    run_all([3803595465047].into_iter());
+}
+
 /// The controller fences the broker, and unfences it for a heartbeat that it still sends. A new controller then gives
 /// it a whole session, while its consumers get no records.
 #[test]
