@@ -93,7 +93,9 @@ impl World {
                 Verdict::Ahead(end) => end == self.disks[&address.id].end() && end > self.disks[&id].end(),
                 // The voter's own stall has its reason.
                 Verdict::Rejects => !self.is_complete(address.id) || voter.abstention().is_some(),
-                Verdict::Leaderless | Verdict::Grants | Verdict::Follows(_) | Verdict::Unrelated => false,
+                // An observer names its last leader until it finds another.
+                Verdict::Follows(_) => !voter.is_voter(),
+                Verdict::Leaderless | Verdict::Grants | Verdict::Unrelated => false,
             }
         };
         let voters = quorum.voters();
