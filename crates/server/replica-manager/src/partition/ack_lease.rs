@@ -116,6 +116,18 @@ impl Partition {
         }
     }
 
+    /// Whether no other replica can have become the leader. If this lease is off, the append lease decides.
+    pub(super) fn is_sure_to_lead(&self) -> bool {
+        let (lease, now) = (&self.context.lease.acks, self.context.clock.monotonic());
+        let holds = lease.holds(now);
+        let is_sure = self.as_leader(|leader| match lease.is_enabled() {
+            _ if self.successors(leader).next().is_none() => true,
+            true => holds && has_enough_followers(leader, lease.follower_timeout, now),
+            false => self.is_still_leader(leader),
+        });
+        is_sure == Some(true)
+    }
+
     /// Waits until [`Partition::ack_lease_state`] has a result. Only replication or the end of the term wakes it.
     /// Nothing signals a renewal of the lease, so the caller needs a timeout.
     pub async fn wait_for_ack_lease_state(&self, records: Unacknowledged) {

@@ -81,7 +81,7 @@ impl Partition {
 
     /// Whether it is certain that no other replica leads: the lease holds, or all possible successors still fetch from
     /// here.
-    fn is_still_leader(&self, leader: &Leader) -> bool {
+    pub(super) fn is_still_leader(&self, leader: &Leader) -> bool {
         let now = self.context.clock.monotonic();
         // The active controller renews its own lease without applying its decisions, which may have replaced it.
         let has_lease = self.context.lease.holds(now) && !self.context.activity.is_replaced.load(Ordering::Relaxed);

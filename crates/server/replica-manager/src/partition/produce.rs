@@ -14,7 +14,7 @@ use batch::{
 use bytes::Bytes;
 use parking_lot::MutexGuard;
 use replication::Leader;
-use storage::{Append, Origin, Queued, VerificationGuard};
+use storage::{Append, Origin, Queued, StorageError, VerificationGuard};
 use types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
 use super::{AppendError, Partition, Precedence, Role, Term};
@@ -291,7 +291,17 @@ impl Partition {
         self.check_writable(header.is_control()).inspect_err(|error| self.note_unwritable(error, header))?;
 
         append.leader_epoch = epoch;
-        Ok((term, self.log.queue(append)?))
+        Ok((term, self.log.queue(append).map_err(|error| self.rejection(error))?))
+    }
+
+    /// The error for a batch that the log has rejected. A leader that may have been replaced cannot judge a sequence
+    /// number: its successor may have the missing batches and this one, which the producer would then send anew.
+    #[cold]
+    fn rejection(&self, error: StorageError) -> AppendError {
+        match error {
+            StorageError::OutOfOrderSequence { .. } if !self.is_sure_to_lead() => AppendError::NotLeader,
+            error => error.into(),
+        }
     }
 
     /// Writes the queued batches of all connections. `readers` counts the fetches that this wakes, which run before the

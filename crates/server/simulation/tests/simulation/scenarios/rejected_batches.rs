@@ -57,3 +57,19 @@ fn batch_after_a_rejected_one_gets_a_retriable_error_when_the_cause_has_ended() 
         assert_eq!(world.values(), ["7:0", "7:1", "8:0", "7:2", "8:1"]);
     }
 }
+
+/// OUT_OF_ORDER_SEQUENCE_NUMBER would make the producer send a batch anew that the new leader may have.
+#[test]
+fn replaced_leader_does_not_judge_sequence_numbers() {
+    let mut world = cluster(&shape(1), &[A, B], &[]);
+    let mut producer = Producer::new(&world, 7);
+    assert_eq!(producer.send(&mut world, 0), ErrorCode::None);
+    assert_eq!(producer.send(&mut world, 5), ErrorCode::OutOfOrderSequenceNumber);
+
+    for other in world.shape.nodes().filter(|id| *id != A) {
+        world.network.cut(A, other, Duration::from_secs(60));
+        world.network.cut(other, A, Duration::from_secs(60));
+    }
+    world.wait_for("A stays the leader", WAIT_MS, |world| world.registration().leader == B);
+    assert_eq!(producer.send(&mut world, 5), ErrorCode::NotLeaderOrFollower);
+}
