@@ -130,7 +130,7 @@ impl World {
 
         let controllers = self.plan.controllers();
         let id = if controllers.contains(&best) { best } else { controllers[0] };
-        // The command rejects an empty initial voter, which would take a new directory id, until it is formatted anew.
+        // The command rejects an empty initial voter, which would take a new directory id, until it is reformatted.
         for &other in controllers.iter().filter(|other| **other != id) {
             let quorum = self.quorum(other).expect("it runs");
             if self.end_offset(other) == 0 && quorum.kraft_version() == 1 && quorum.is_voter() {

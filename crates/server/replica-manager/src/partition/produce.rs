@@ -295,7 +295,7 @@ impl Partition {
     }
 
     /// The error for a batch that the log has rejected. A leader that may have been replaced cannot judge a sequence
-    /// number: its successor may have the missing batches and this one, which the producer would then send anew.
+    /// number: its successor may have the missing batches and this one, which the producer would then write twice.
     #[cold]
     fn rejection(&self, error: StorageError) -> AppendError {
         match error {

@@ -58,7 +58,7 @@ fn batch_after_a_rejected_one_gets_a_retriable_error_when_the_cause_has_ended() 
     }
 }
 
-/// OUT_OF_ORDER_SEQUENCE_NUMBER would make the producer send a batch anew that the new leader may have.
+/// OUT_OF_ORDER_SEQUENCE_NUMBER would make the producer repeat, in a new epoch, a batch that the new leader may have.
 #[test]
 fn replaced_leader_does_not_judge_sequence_numbers() {
     let mut world = cluster(&shape(1), &[A, B], &[]);
