@@ -470,3 +470,17 @@ fn lowering_the_minimum_to_one_leaves_a_kafka_controller_only_the_last_leader() 
         assert!(partition.eligible_leader_replicas.contains(&2) || partition.ineligible_holders == [2]);
     }
 }
+
+/// Otherwise a follower would truncate what the lost controllers' leader has committed, and save no copy.
+#[test]
+fn repair_of_the_quorum_makes_every_leader_doubtful() {
+    let mut cluster = cluster("2");
+    cluster.fence(1);
+    let before = cluster.partition("t", 0);
+    assert!(before.clean_since < before.leader_epoch && !before.has_doubtful_election);
+
+    let mut image = cluster.image().clone();
+    records_after_repair(cluster.image()).iter().for_each(|record| image.apply(record).unwrap());
+    let after = &image.topic("t").unwrap().partitions[&0];
+    assert_eq!((after.clean_since, after.has_doubtful_election), (after.leader_epoch, true));
+}

@@ -77,9 +77,14 @@ impl Quorum {
             _ => Standing::Observes,
         };
         let others = self.voters().ids().filter(|id| *id != local.id).filter_map(|id| self.voter_destination(id));
-        let with_verdict = |voter: Destination| {
-            let verdict = self.verdicts.get(&voter.id).copied().unwrap_or(Verdict::Silent);
-            (voter, verdict)
+        let verdict_of = |id| self.verdicts.get(&id).copied().unwrap_or(Verdict::Silent);
+        let responds = |id| id == local.id || !matches!(verdict_of(id), Verdict::Silent | Verdict::OtherNode(_));
+        let with_verdict = |voter: Destination| match verdict_of(voter.id) {
+            // An observer names its last leader until it finds another. That is no cause if the node is known not to lead.
+            Verdict::Follows(leader) if responds(leader) && verdict_of(leader) != Verdict::Follows(leader) => {
+                (voter, Verdict::Rejects)
+            }
+            verdict => (voter, verdict),
         };
         Some(Stall {
             standing,

@@ -4,6 +4,7 @@
 //! id that is given out again makes one producer's batches pass for another's retries. And clients ignore a leader
 //! whose epoch is below one that they have seen. So both counters skip ahead.
 
+use internal_records::tags::CleanSinceField;
 use internal_records::{AbortTransactionRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord};
 use types::{LeaderEpoch, NO_NODE};
 
@@ -39,7 +40,11 @@ pub fn records_after_repair(image: &ClusterImage) -> Vec<MetadataRecord> {
         {
             let leader_epoch = old.leader_epoch.saturating_add(SKIPPED_EPOCHS);
             let partition_epoch = old.partition_epoch.saturating_add(SKIPPED_EPOCHS);
-            records.push(MetadataRecord::Partition(PartitionRecord { leader_epoch, partition_epoch, ..old }));
+            let mut record = PartitionRecord { leader_epoch, partition_epoch, ..old };
+            // A leader that the lost controllers elected may have committed more than this one has. So a follower saves
+            // a copy of what it truncates.
+            record.set_clean_since(CleanSinceField { epoch: leader_epoch, is_doubtful: Some(1) });
+            records.push(MetadataRecord::Partition(record));
         }
     }
     records

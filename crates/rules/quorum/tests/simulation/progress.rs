@@ -93,8 +93,8 @@ impl World {
                 Verdict::Ahead(end) => end == self.disks[&address.id].end() && end > self.disks[&id].end(),
                 // The voter's own stall has its reason.
                 Verdict::Rejects => !self.is_complete(address.id) || voter.abstention().is_some(),
-                // An observer names its last leader until it finds another.
-                Verdict::Follows(_) => !voter.is_voter(),
+                // An observer names its last leader until it finds another. This node may be unable to ask that one.
+                Verdict::Follows(leader) => !voter.is_voter() && leader != id && voter.leader_id() == Some(leader),
                 Verdict::Leaderless | Verdict::Grants | Verdict::Unrelated => false,
             }
         };

@@ -136,3 +136,29 @@ fn incomplete_last_write_is_kept_apart_and_other_corruption_is_rejected() {
     assert_eq!(disk.read(&repaired.kept_directory(log).join("00000000000000000000.log")).unwrap(), torn);
     assert_eq!(count_topics(&disk, Some(&repaired)), 8);
 }
+
+#[test]
+fn remedy_for_corruption_below_the_snapshot_keeps_the_later_records() {
+    let disk = Disk::memory();
+    fill(&disk, "/own", 3, 40, true);
+    let (directory, own, metadata) = open(&disk, "/own");
+    metadata.committed(30);
+    let id = SnapshotId { end_offset: 30, epoch: 1 };
+    metadata.write_snapshot(id, &MetadataSnapshot::default(), &mut (0..30).map(topic), LEVEL, 0).unwrap();
+    directory.close(&[own], 7, 1).unwrap();
+    drop((directory, metadata));
+
+    let log = Path::new("/own/__cluster_metadata-0");
+    let segment = log.join("00000000000000000000.log");
+    let mut corrupt = disk.read(&segment).unwrap();
+    corrupt[70] ^= 1;
+    disk.write_durably(&segment, &corrupt).unwrap();
+    let error = repair(&disk, "/own").unwrap_err();
+    let remedy = error.split_once("move the segments before ").and_then(|(_, rest)| rest.split_once(' '));
+    let intact = Path::new(remedy.unwrap_or_else(|| panic!("{error}")).0);
+    let (_, segments) = super::stored::list_files(&disk, log).unwrap();
+    segments.values().filter(|path| *path < intact).for_each(|path| disk.remove_file(path).unwrap());
+
+    let repaired = repair(&disk, "/own").unwrap();
+    assert_eq!(count_topics(&disk, Some(&repaired)), 40);
+}

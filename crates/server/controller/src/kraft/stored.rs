@@ -99,12 +99,11 @@ impl StoredLog {
                 let expected = if self.outline.epochs.is_empty() { base } else { self.outline.end.end_offset };
                 if corruption.is_some() || batch.base_offset() != expected {
                     let (path, position) = corruption.unwrap_or((path, length));
-                    return Err(format!(
-                        "{0} is corrupt or lacks records at byte {position}: to keep the records before it, make a \
-                         copy of the directory, run `truncate -s {position} {0}` and remove the later segments; to \
-                         give up the whole log, move the directory away",
-                        path.display()
-                    ));
+                    // No record from the segment with the snapshot's end on is affected.
+                    let needed = segments.range(..=from).next_back().map(|(_, needed)| needed);
+                    let is_covered =
+                        |needed: &&PathBuf| path < *needed || (path == *needed && corruption.is_none() && length == 0);
+                    return Err(corruption_remedy(path, position, needed.filter(is_covered)));
                 }
                 self.note_batch(&batch, &bytes, from).map_err(|reason| format!("{}: {reason}", path.display()))?;
                 length += bytes.len() as u64;
@@ -171,4 +170,19 @@ pub(super) fn list_files(disk: &Disk, path: &Path) -> Result<(Vec<SnapshotId>, B
     snapshots.sort_unstable();
     let files = entries.iter().filter(|entry| entry.name.ends_with(".log")).map(|entry| path.join(&entry.name));
     Ok((snapshots, files.filter_map(|file| Some((base_offset(&file)?, file))).collect()))
+}
+
+/// `intact` is the first segment that is needed beside the latest snapshot, if the corruption lies before it.
+fn corruption_remedy(path: &Path, position: u64, intact: Option<&PathBuf>) -> String {
+    let path = path.display();
+    let remedy = match intact {
+        Some(intact) => {
+            format!("a snapshot has those records, so move the segments before {} away", intact.display())
+        }
+        None => format!(
+            "to keep the records before it, make a copy of the directory, run `truncate -s {position} {path}` and \
+             remove the later segments; to give up the whole log, move the directory away"
+        ),
+    };
+    format!("{path} is corrupt or lacks records at byte {position}: {remedy}")
 }

@@ -112,10 +112,15 @@ impl OtherReplicas<'_> {
     /// The offset from which another replica needs this log's records on its disk, to take this log's place. Replicas
     /// roll their segments at different offsets, so it may have deleted records that the object store has.
     pub(super) async fn needed_from(self, node: NodeId) -> Offset {
-        let (start, tiered_end) = (self.partition.local_start(), self.partition.log().tiered_end());
+        let (mut start, mut end) = (self.partition.local_start(), self.partition.log().tiered_end());
         let is_deleted = |report: ReplicaReport| report.error_code == ErrorCode::OffsetOutOfRange.code();
-        if start < tiered_end && self.query(node, start..start + 1, Gaps::Allowed, false).await.is_ok_and(is_deleted) {
-            return tiered_end;
+        // No response has the replica's first offset, so a binary search finds it.
+        while start < end {
+            let middle = start.midpoint(end);
+            match self.query(node, middle..middle + 1, Gaps::Allowed, false).await.is_ok_and(is_deleted) {
+                true => start = middle + 1,
+                false => end = middle,
+            }
         }
         start
     }

@@ -299,7 +299,16 @@ impl Partition {
     #[cold]
     fn rejection(&self, error: StorageError) -> AppendError {
         match error {
-            StorageError::OutOfOrderSequence { .. } if !self.is_sure_to_lead() => AppendError::NotLeader,
+            StorageError::OutOfOrderSequence { .. } if !self.is_sure_to_lead() => {
+                static LINES: observe::RateLimitedLog = observe::RateLimitedLog::new();
+                LINES.log(self.context.clock.monotonic(), |left_out| {
+                    tracing::warn!(
+                        target: "replication", partition = %self, %error, left_out,
+                        "a producer must retry, because this broker cannot confirm that it still leads; run `vltava cluster health`"
+                    );
+                });
+                AppendError::NotLeader
+            }
             error => error.into(),
         }
     }

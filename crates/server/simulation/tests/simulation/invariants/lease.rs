@@ -30,15 +30,17 @@ struct Seen {
 }
 
 impl Seen {
-    /// Whether one direction to each other node has been cut for more than `MAX_LOSS`. Two cuts in opposite directions
-    /// do not add up, because a request can get out before the second, and its response arrive after the first.
+    /// Whether no request to any other node can have had a response for more than `MAX_LOSS`. A cut of the responses
+    /// prolongs a cut of the requests. The other order does not add up, because a request can get out before the second
+    /// cut, and its response arrive after the first.
     fn is_cut_off(&mut self, machines: &[Machine], id: NodeId, now: Duration) -> bool {
         let mut is_cut_off = true;
         for other in machines.iter().filter(|it| it.id != id) {
             let mut is_cut_from_other = false;
             for link @ (from, to) in [(id, other.id), (other.id, id)] {
                 if other.network.cut_until(from, to) > now {
-                    is_cut_from_other |= now > *self.cuts.entry(link).or_insert(now) + MAX_LOSS;
+                    let since = self.cuts.get(&(id, other.id)).copied().unwrap_or(now);
+                    is_cut_from_other |= now > *self.cuts.entry(link).or_insert(since) + MAX_LOSS;
                 } else {
                     self.cuts.remove(&link);
                 }
