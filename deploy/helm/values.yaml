@@ -98,6 +98,8 @@ tls:
 # SCRAM-SHA-512 for clients, and ACLs. The nodes and the job authenticate as the super user `admin`.
 auth:
   enabled: false
+  # Must be true without tls.enabled, because the nodes then send their password unencrypted.
+  allowPlaintext: false
   # A Secret whose key `password` is the password of `admin`.
   adminSecretName: ""
   # A Secret with a second password that the nodes accept during a rotation. Do not edit a Secret that is in use.

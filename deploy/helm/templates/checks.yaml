@@ -84,6 +84,9 @@
 {{- if and $v.auth.clientCaSecretName (not (and $v.auth.enabled $v.tls.enabled)) -}}
   {{- fail "auth.clientCaSecretName needs auth.enabled=true and tls.enabled=true" -}}
 {{- end -}}
+{{- if and $v.auth.enabled (not $v.tls.enabled) (not $v.auth.allowPlaintext) -}}
+  {{- fail "without tls.enabled, the nodes would send the super user's password unencrypted: set tls, or set auth.allowPlaintext=true if a service mesh encrypts the traffic" -}}
+{{- end -}}
 {{- range $index, $acl := $v.auth.acls -}}
   {{- if not (or $acl.topic $acl.group $acl.transactionalId $acl.cluster) -}}
     {{- fail (printf "auth.acls[%d] needs a topic, a group, a transactionalId or cluster=true" $index) -}}
