@@ -451,6 +451,16 @@ fn examine(name: &str, value: &str, errors: &mut Vec<ConfigError>) -> Option<War
     {
         errors.push(error.renamed(name));
     }
+    // Ignoring a policy would allow what it rejects.
+    if key.name.ends_with(".policy.class.name") && !value.trim().is_empty() {
+        let reason = "Vltava runs no Java classes, so it would allow what the policy rejects; restrict those requests \
+                      with ACLs, and remove the key";
+        errors.push(ConfigError::Unsupported {
+            key: name.to_owned(),
+            value: value.to_owned(),
+            reason: reason.to_owned(),
+        });
+    }
     // `NotYet` is a key that is not implemented, and `Inert` is one that does not apply to Vltava.
     match key.acted_on {
         Acted::Yes => None,
@@ -677,5 +687,14 @@ mod tests {
         let overlaid = settings.overlaid(&change("200"), &BTreeMap::new()).unwrap();
         assert_eq!(overlaid.get_int("message.max.bytes"), 200);
         assert!(settings.overlaid(&change("-1"), &BTreeMap::new()).is_err());
+    }
+
+    #[test]
+    fn policy_class_stops_the_start() {
+        for key in ["create.topic.policy.class.name", "alter.config.policy.class.name"] {
+            let message = error_message(&[(key, "com.example.Policy")]);
+            assert!(message.starts_with(key) && message.ends_with("remove the key"), "{message}");
+            assert!(settings(&[(key, "")]).is_ok());
+        }
     }
 }

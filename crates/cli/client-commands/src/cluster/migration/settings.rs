@@ -43,7 +43,6 @@ const fn warning(
 }
 
 const NO_START: &str = "the node would not start";
-const NO_POLICY: &str = "the policy would not be enforced";
 const POLICY_REMEDY: &str = "restrict these operations with ACLs, enforce the rule in your tooling, and remove the key";
 const NO_LOGIN: &str = "the node could not authenticate to other nodes in this way";
 const LOGIN_REMEDY: &str = "put the node's credentials into sasl.jaas.config or sasl.oauthbearer.*, and remove the key";
@@ -65,8 +64,8 @@ const PLUG_INS: &[PlugIn] = &[
         NO_START,
         "derive the same names with ssl.principal.mapping.rules or change the ACLs, and remove the key",
     ),
-    error("create.topic.policy.class.name", &[], NO_POLICY, POLICY_REMEDY),
-    error("alter.config.policy.class.name", &[], NO_POLICY, POLICY_REMEDY),
+    error("create.topic.policy.class.name", &[], NO_START, POLICY_REMEDY),
+    error("alter.config.policy.class.name", &[], NO_START, POLICY_REMEDY),
     error(
         SERVER_HANDLER,
         &[
