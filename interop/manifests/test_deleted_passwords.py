@@ -69,10 +69,10 @@ def mirror_owners(site, source):
     wait_for("the claims", lambda: site.run("owners", "list", code=None).stdout.count("shop") == 2)
 
 
-def fail_over(primary, standby):
+def fail_over(primary, standby, *flags):
     """Returns the output. The primary is lost first, so the standby cannot ask it."""
     primary.nodes[0].kill()
-    done = standby.run("mirrors", "failover", "primary", "--accept-retention")
+    done = standby.run("mirrors", "failover", "primary", "--accept-retention", *flags)
     return done.stdout + done.stderr
 
 
@@ -139,7 +139,12 @@ def test_standby_reports_its_own_credential_of_a_deleted_user(start):
     wait_for("the condition", lambda: text in standby.run("cluster", "conditions", code=None).stdout, 20)
     promotion = standby.run("mirrors", "promote", "primary", "--dry-run", code=1)
     assert text in promotion.stdout + promotion.stderr
-    output = fail_over(primary, standby)
+    for dry_run in ([], ["--dry-run"]):
+        failover = standby.run("mirrors", "failover", "primary", *dry_run, code=1)
+        assert text in failover.stderr and "--accept-differences" in failover.stderr
+    assert text in standby.run("mirrors", "failover", "primary", "--dry-run", "--accept-differences").stderr
+    assert "mirroring" in standby.run("mirrors", "describe", "primary").stdout
+    output = fail_over(primary, standby, "--accept-differences")
     assert text in output and "user local" not in output and "user kept" not in output
     assert "--user=leaked" in apply(standby, code=1)
     run_remedy(standby, output, "users delete")

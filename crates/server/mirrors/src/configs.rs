@@ -50,8 +50,8 @@ const NEVER: &[&str] = &[
     "diskless.",
     "vltava.",
 ];
-/// These are copied nevertheless, so that a topic's Iceberg table continues once the topic is writable here.
-const TABLE_KEYS: &str = "vltava.table.";
+/// These are copied nevertheless, so that a topic keeps its Iceberg table and its deletion protection after a switch.
+const OWN_KEYS: &[&str] = &["vltava.table.", "vltava.deletion.protection."];
 
 /// The configs to copy, by topic.
 /// The outer error is that of a request, and the inner one that of a topic. Warnings are collected in `source`.
@@ -150,7 +150,7 @@ fn is_wanted(config: &describe_configs_response::Config) -> bool {
     let is_set = config.config_source == SET_FOR_TOPIC || (INHERITED.contains(&name) && !is_kafkas_default());
     (is_set || name == MAX_MESSAGE_BYTES)
         && ALWAYS.iter().all(|(always, _)| *always != name)
-        && (name.starts_with(TABLE_KEYS) || !NEVER.iter().any(|start| name.starts_with(start)))
+        && (OWN_KEYS.iter().any(|start| name.starts_with(start)) || !NEVER.iter().any(|start| name.starts_with(start)))
 }
 
 /// A change of one config. `None` removes it.
@@ -229,10 +229,11 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_a_table_are_copied_and_those_of_storage_are_not() {
-        let keys = [("vltava.table.enable", "true"), ("vltava.diskless.direct", "always")];
+    fn keys_of_a_table_and_of_protection_are_copied_and_those_of_storage_are_not() {
+        let protection = ("vltava.deletion.protection.enable", "true");
+        let keys = [("vltava.table.enable", "true"), protection, ("vltava.diskless.direct", "always")];
         let (configs, _) = translated(SET_FOR_TOPIC, &keys);
-        assert_eq!(keys.map(|(name, _)| configs.contains_key(name)), [true, false]);
+        assert_eq!(keys.map(|(name, _)| configs.contains_key(name)), [true, true, false]);
     }
 
     #[test]

@@ -18,7 +18,7 @@ use super::describe::{describe, describe_topic, divergence};
 use super::gather::{Gathered, task};
 use super::local::{COMMIT_FINAL, COMPARE, FLUSH, GROUPS};
 use super::patterns::Patterns;
-use super::resets::RESETS;
+use super::resets::{CONSUMED, RESETS};
 use super::source::{EARLIEST, Source};
 use super::sync::{LAST_CONTACT_TIMEOUT, last_round, same_topics};
 use super::view::{
@@ -130,17 +130,23 @@ impl Mirrors {
             }
             // These notes say why the mirror cannot tell which users the source has deleted.
             response.notes.extend(passwords::doubts(&view));
-            // A promotion has checked these things. A failover can only warn: of users that the source has deleted, of
-            // compacted partitions that may have missed a tombstone, and of groups whose offsets were changed here.
+            // A promotion has checked these things. A failover warns of compacted partitions that may have missed a
+            // tombstone, and of groups whose offsets were reset here.
             if !is_planned {
                 // The texts leave out the advice to alter the mirror, which a stopped mirror does not allow.
                 let may_alter = false;
-                response.notes.extend(leftovers::deleted_users(&view, may_alter));
+                let mut differences = leftovers::deleted_users(&view, may_alter);
                 response.notes.extend(selection.pending(&view).iter().filter_map(gaps::warning));
                 // `gather` sends a task to all brokers. For `RESETS`, they name the groups that were reset here.
-                response
-                    .notes
-                    .extend(self.gather(&view, &task(&view, RESETS, names_of(&selection.pending(&view)))).await.notes);
+                for note in self.gather(&view, &task(&view, RESETS, names_of(&selection.pending(&view)))).await.notes {
+                    if note.contains(CONSUMED) { differences.push(note) } else { response.notes.push(note) }
+                }
+                // A deleted user would get access, and a tested group would skip records. The command therefore begins
+                // with a dry run, and leaves out that step if the operator accepts the differences.
+                match request.dry_run && !is_rehearsal && !selection.pending(&view).is_empty() {
+                    true => response.blockers.extend(differences),
+                    false => response.notes.extend(differences),
+                }
             }
             // These notes name the applications' state and the ACLs that the mirror has not copied.
             response.notes.extend(super::not_carried::notes(&view, &selection.pending(&view), is_planned));

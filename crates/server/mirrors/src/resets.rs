@@ -4,7 +4,7 @@
 //!
 //! The mirror cannot tell an application that has moved early from a test with the same group id, after which the
 //! application would skip records. So a promotion waits for a decision about a group that is further here than at the
-//! source. A failover cannot wait, and names a group that has consumed here and has no members now.
+//! source. A failover cannot compare, and stops at a group that has consumed here and has no members now.
 
 use config::shell_word;
 use types::Str;
@@ -18,6 +18,8 @@ use super::patterns::literal;
 pub(super) const RESETS: &str = "resets";
 /// The text by which the blocker of [`ahead`] is recognized.
 pub(super) const AHEAD: &str = "further here than at the source";
+/// The text by which the note of a group that has consumed here is recognized.
+pub(super) const CONSUMED: &str = "if that was a test";
 /// The maximum number of notes of one broker.
 const MAX_NOTES: usize = 20;
 
@@ -55,8 +57,8 @@ impl Mirrors {
             }
             let topic = self.topic_of_departed_consumer(&id, topics)?;
             Some(format!(
-                "group {id} has consumed {topic} here, and continues there instead of at the source's offsets; if that \
-                 was a test, move it back with `vltava groups reset-offsets` before its application starts"
+                "group {id} has consumed {topic} here, and continues there instead of at the source's offsets; \
+                 {CONSUMED}, move it back with `vltava groups reset-offsets` before its application starts"
             ))
         });
         notes.take(MAX_NOTES).map(Str::from).collect()

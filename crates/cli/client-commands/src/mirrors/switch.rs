@@ -46,6 +46,9 @@ pub(super) struct Failover {
     /// Apply the copied retention and compaction configs, although the source may have changed them since.
     #[arg(long)]
     accept_retention: bool,
+    /// Switch although a user that the source has deleted has a password here, or a group has consumed here.
+    #[arg(long)]
+    accept_differences: bool,
     /// Only practise: `vltava mirrors rejoin` later discards what was written here, and continues the copy.
     #[arg(long, conflicts_with = "accept_retention")]
     rehearse: bool,
@@ -66,44 +69,54 @@ struct Switch {
     dry_run: bool,
 }
 
+/// What the operator accepts in a failover. A promotion leaves nothing to accept.
+#[derive(Clone, Copy, Debug, Default)]
+struct Accepted {
+    /// The copied retention and compaction configs apply, which a failover otherwise suspends.
+    retention: bool,
+    /// The blockers of a failover's dry run are only warnings.
+    differences: bool,
+}
+
 impl Promote {
     pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
-        // Only a failover suspends retention and compaction, so a promotion has nothing to accept.
-        let accepts_retention = false;
-        self.switch.run(admin, "promote", Some(self.idle), accepts_retention).await
+        self.switch.run(admin, "promote", Some(self.idle), Accepted::default()).await
     }
 }
 
 impl Failover {
     pub(super) async fn run(self, admin: &Admin) -> Result<Report, Failure> {
         let action = if self.rehearse { "rehearse" } else { "failover" };
-        self.switch.run(admin, action, None, self.accept_retention).await
+        let accepted = Accepted { retention: self.accept_retention, differences: self.accept_differences };
+        self.switch.run(admin, action, None, accepted).await
     }
 }
 
 impl Switch {
     /// Switches the topics of a mirror, which copies them from a source cluster: it ends the copying, and makes them
     /// writable in this cluster. `action` is `promote`, `failover` or `rehearse`. Only a promotion has `idle`, the
-    /// seconds for which the source's topics must have received no record. `accepts_retention` lets the copied
-    /// retention and compaction configs apply, which a failover otherwise suspends.
-    async fn run(
-        self,
-        admin: &Admin,
-        action: &str,
-        idle: Option<u32>,
-        accepts_retention: bool,
-    ) -> Result<Report, Failure> {
+    /// seconds for which the source's topics must have received no record.
+    async fn run(self, admin: &Admin, action: &str, idle: Option<u32>, accepted: Accepted) -> Result<Report, Failure> {
         // In a failover, the request's field `truncate` carries `--accept-retention`.
         let request = MirrorRequest {
             topics: self.topics.clone().unwrap_or_default().into(),
             dry_run: self.dry_run,
-            truncate: accepts_retention,
+            truncate: accepted.retention,
             quiet_ms: i64::from(idle.unwrap_or(0)) * 1_000,
             ..self.mirror.request(action)
         };
-        let response = self.repeat(admin, &request).await;
+        let is_failover = action == "failover";
+        let response = self.repeat(admin, &request, is_failover && !accepted.differences && !self.dry_run).await;
         terminal::end_progress();
-        let response = response?;
+        let mut response = response?;
+        if is_failover && has_differences(&response) {
+            match accepted.differences {
+                true => response.notes.append(&mut response.blockers),
+                false => {
+                    response.blockers.push("nothing was switched: resolve that, or pass --accept-differences".into())
+                }
+            }
+        }
 
         let mut report = self.mirror.report(&response);
         let Some(mirror) = response.mirrors.first() else { return Ok(report) };
@@ -147,13 +160,27 @@ impl Switch {
     }
 
     /// Repeats the request until it has no blockers, fails for good, or `--wait` ends. A dry run sends it once.
-    async fn repeat(&self, admin: &Admin, request: &MirrorRequest) -> Result<MirrorResponse, AdminError> {
+    /// With `needs_check`, a dry run comes first, and its response is the result if it has differences.
+    async fn repeat(
+        &self,
+        admin: &Admin,
+        request: &MirrorRequest,
+        mut needs_check: bool,
+    ) -> Result<MirrorResponse, AdminError> {
         let deadline = Instant::now() + Duration::from_secs(self.wait.into());
         let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
         let mut next_line = Instant::now();
         let mut printed: Vec<Str> = Vec::new();
         loop {
-            let mut result = health::mirrors::request(admin, request).await;
+            let request = MirrorRequest { dry_run: request.dry_run || needs_check, ..request.clone() };
+            let mut result = health::mirrors::request(admin, &request).await;
+            if needs_check && let Ok(response) = &result {
+                if has_differences(response) {
+                    return result;
+                }
+                needs_check = false;
+                continue;
+            }
             if let Ok(response) = &mut result {
                 for note in take_notes_of_switch(response, &mut printed) {
                     // The progress line is erased first. `visible` escapes the control characters in the broker's text.
@@ -182,12 +209,21 @@ impl Switch {
     }
 }
 
+fn has_started(response: &MirrorResponse) -> bool {
+    let is_switched = |topic: &Topic| matches!(State::named(&topic.state), State::Stopping | State::Stopped);
+    response.mirrors.first().is_some_and(|mirror| mirror.topics.iter().all(is_switched))
+}
+
+/// Before its switch, only a failover's dry run has blockers. They are the differences that need a decision.
+fn has_differences(response: &MirrorResponse) -> bool {
+    !response.blockers.is_empty() && !has_started(response)
+}
+
 /// Only the request that starts the switch returns the notes on what is lost, so they cannot wait for the last response.
 /// Returns the notes to print now. They are removed from this response and from later ones.
 fn take_notes_of_switch<'a>(response: &mut MirrorResponse, printed: &'a mut Vec<Str>) -> &'a [Str] {
     let first_new = printed.len();
-    let is_switched = |topic: &Topic| matches!(State::named(&topic.state), State::Stopping | State::Stopped);
-    let has_started = response.mirrors.first().is_some_and(|mirror| mirror.topics.iter().all(is_switched));
+    let has_started = has_started(response);
     for note in &response.notes {
         // A failover suspends retention, and a later request can end that. Each response repeats the note while it
         // applies, so that note is not printed early.

@@ -37,6 +37,9 @@ fn failover_names_a_stopped_group_that_a_test_consumer_has_moved() {
     pair.target().commit_in_epoch("tested", 3, 0);
     pair.source().run_for(3_000);
 
+    let dry_run = MirrorRequest { dry_run: true, ..action(FORTH, "failover") };
+    let blockers = pair.target().until(&dry_run, |it| it.error_code == 0).blockers;
+    assert!(matches!(&blockers[..], [it] if it.contains("group tested has consumed")), "{blockers:?}");
     let notes = pair.run("failover").notes;
 
     assert!(notes.iter().any(|note| note.contains("group tested has consumed")), "{notes:?}");
