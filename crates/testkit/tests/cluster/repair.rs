@@ -7,9 +7,10 @@ use std::time::Duration;
 use broker::repair::{Repair, RepairError, RepairOptions, RepairPlan};
 use runtime::Random;
 use testkit::{Client, ClusterBuilder, TestCluster, free_port, wait_until};
-use types::NodeId;
+use types::{NodeId, Uuid};
 use vltava_client::environment;
-use wire::{InitProducerIdRequest, MetadataRequest};
+use wire::broker_registration_request::Feature;
+use wire::{BrokerRegistrationRequest, InitProducerIdRequest, MetadataRequest};
 
 use crate::cluster::support::*;
 
@@ -146,6 +147,49 @@ async fn static_quorum_becomes_dynamic_only_if_a_voter_is_left_out() {
         finish_starts(&mut cluster, &others).await;
         assert_works(&cluster, voters, &["orders".to_owned()]).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn quorum_stays_static_for_a_broker_that_supports_no_other() {
+    testkit::simulate();
+    let mut cluster = quiet(separate(3, 1)).start().await;
+    let request = wire::ApiVersionsRequest {
+        client_software_name: "test".into(),
+        client_software_version: "1".into(),
+        ..Default::default()
+    };
+    let supported = Client::connect(cluster.address(1)).await.ask(4, &request).await.supported_features;
+    let features = supported.iter().filter(|it| it.name != "kraft.version").map(|it| Feature {
+        name: it.name.clone(),
+        min_supported_version: it.min_version,
+        max_supported_version: it.max_version,
+        ..Default::default()
+    });
+    let registration = BrokerRegistrationRequest {
+        broker_id: 3,
+        cluster_id: cluster.cluster_id().into(),
+        incarnation_id: Uuid::from_bytes([3; 16]),
+        features: features.collect(),
+        log_dirs: vec![Uuid::from_bytes([4; 16])],
+        ..Default::default()
+    };
+    let mut codes = Vec::new();
+    for id in CONTROLLERS {
+        codes.push(Client::connect(cluster.controller_address(id)).await.ask(4, &registration).await.error_code);
+    }
+    assert!(codes.contains(&0), "{codes:?}");
+    tokio::time::sleep(SETTLING_TIME).await;
+    for id in [1, 103, 102, 101] {
+        cluster.kill(id).await;
+    }
+
+    let error = rejection(&cluster, 101, without(&[1, 3, 102, 103])).await;
+    assert!(error.contains("which broker 3 does not support"), "{error}");
+    for id in [102, 103] {
+        lose_disk(&mut cluster, id);
+        cluster.begin_start(id);
+    }
+    assert!(!repair(&cluster, 101, without(&[1, 3])).await.unwrap().becomes_dynamic);
 }
 
 #[tokio::test(start_paused = true)]

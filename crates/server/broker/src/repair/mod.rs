@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use config::{Settings, key};
 use controller::kraft::{NewEpoch, StoredLog};
+use metadata::features::KRAFT_VERSION;
+use metadata::image::{ClusterImage, FeatureRange};
 use metadata_files::format::controller_endpoints;
 use quorum::{Endpoint, Endpoints, EpochEnd, ReplicaKey, UnrelatedLogs, VersionRange, Voter, VoterSet, best_log};
 use runtime::{Clock, Disk};
@@ -104,6 +106,12 @@ pub enum RepairError {
         /// What happened to a request there.
         reason: String,
     },
+    /// A broker could not read the metadata log of a dynamic quorum.
+    #[error(
+        "other voters would make the quorum dynamic, which broker {0} does not support (kraft.version=1): start an \
+         empty controller for each entry of controller.quorum.voters that is lost, and repeat the repair"
+    )]
+    OldBroker(NodeId),
     /// Two nodes have one id.
     #[error("two nodes have node.id={0}: stop the one that does not belong to the cluster")]
     DuplicateNode(NodeId),
@@ -208,6 +216,10 @@ impl Repair {
             error => RepairError::Invalid(error.to_string()),
         })?;
         let is_static = source.voters.is_none() && voters.ids().eq(self.static_voters.ids());
+        let becomes_dynamic = source.voters.is_none() && !is_static;
+        if becomes_dynamic && let Some(broker) = needs_static_quorum(&source.image) {
+            return Err(RepairError::OldBroker(broker));
+        }
         let voters = if is_static { self.static_voters.clone() } else { voters };
         for voter in voters.iter() {
             survey.check_address(voter.key.id, &self.address_of(&voter.endpoints), voter.key.id == node_id)?;
@@ -228,7 +240,7 @@ impl Repair {
             epoch,
             voters: voters.iter().map(describe).collect(),
             removed: former_voters.ids().filter(|&id| voters.get(id).is_none()).collect(),
-            becomes_dynamic: source.voters.is_none() && !is_static,
+            becomes_dynamic,
             lost: losses.filter(|(_, lost)| !source.outline.contains(*lost)).max_by_key(|(_, lost)| *lost),
             kept: new_epoch.kept_directory(&self.logs[0].path),
             new_epoch,
@@ -269,6 +281,12 @@ impl Repair {
 
 fn voter(id: NodeId, directory_id: Uuid, endpoints: Endpoints) -> Voter {
     Voter { key: ReplicaKey::new(id, directory_id), endpoints, kraft_version: VersionRange::SUPPORTED }
+}
+
+/// A registered broker that does not support a dynamic quorum, as Apache Kafka before 3.9 does not.
+fn needs_static_quorum(image: &ClusterImage) -> Option<NodeId> {
+    let is_dynamic = |range: &FeatureRange| range.name == KRAFT_VERSION && range.contains(1);
+    image.brokers().values().find(|broker| !broker.features.iter().any(is_dynamic)).map(|broker| broker.id)
 }
 
 fn is_empty_initial_voter(report: &QuorumReplicaReport) -> bool {
