@@ -17,6 +17,8 @@ pub(crate) enum Code {
     VersionNotSoftDeleted = 40407,
     NoSubjectConfig = 40408,
     NoSubjectMode = 40409,
+    /// The topic has several schemas with the id.
+    AmbiguousId = 409,
     Incompatible = 40901,
     /// Only between registries: the receiver of a forwarded write is not the writer.
     NotTheWriter = 421,

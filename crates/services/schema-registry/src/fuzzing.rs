@@ -67,7 +67,6 @@ fn check_indexes(state: &State) {
         let is_stored =
             |other: &Version| state.version(&other.subject, other.number).is_some_and(|stored| ptr::eq(stored, other));
         assert!(state.uses(context, id).all(is_stored));
-        assert!(state.uses(context, id).all(|other| other.definition.schema == version.definition.schema));
         assert!(state.ids(context, version.guid()).any(|other| other == id));
         assert!(
             state

@@ -116,6 +116,16 @@ impl Metadata {
         self
     }
 
+    /// Fails if `sent` has the value of a property that this metadata marks as sensitive. The caller expects such a
+    /// value to be encrypted in the topic.
+    pub(crate) fn reject_sensitive(&self, sent: &Metadata) -> Result<()> {
+        let Some(name) = self.sensitive.iter().find(|name| sent.properties.contains_key(*name)) else { return Ok(()) };
+        Err(Code::InvalidSchema.with(format!(
+            "The metadata property {name:?} is sensitive, but this registry does not encrypt metadata. Remove the \
+             property, or remove its name from `sensitive` to store it as plain text."
+        )))
+    }
+
     /// Adds the metadata to the hash from which a schema's GUID is made.
     fn hash(&self, md5: &mut Md5) {
         let tags = self.tags.iter().flat_map(|(path, tags)| std::iter::once(path).chain(tags));

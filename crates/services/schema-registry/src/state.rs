@@ -119,12 +119,11 @@ impl State {
     /// Applies a record of the registry's topic, with that record's timestamp. It makes none of the API's checks,
     /// because compaction may have removed any earlier record.
     pub(crate) fn apply(&mut self, record: Record, timestamp_ms: i64) {
-        if let Some(owner) = self.other_owner_of_id(&record) {
-            let id = owner.id;
+        if let Some(other) = self.other_owner_of_id(&record) {
+            let id = other.id;
             let key = &record.key;
-            let owner = &*owner.subject;
-            tracing::warn!(id, ?key, owner, "skipped a schema whose id belongs to another schema");
-            return;
+            let other = &*other.subject;
+            tracing::warn!(id, ?key, other, "two schemas have one id; a lookup of it fails unless it names a subject");
         }
 
         self.track_spelling(&record);
@@ -185,8 +184,7 @@ impl State {
         }
     }
 
-    /// A version that has the record's id with another text. Two unfenced writers leave such records, and Confluent's
-    /// registry keeps the first.
+    /// A version that has the record's id with another text. Two unfenced writers leave such records.
     fn other_owner_of_id(&self, record: &Record) -> Option<&Version> {
         let (Key::Schema(subject, number), Change::Schema { id, definition, .. }) = (&record.key, &record.change)
         else {

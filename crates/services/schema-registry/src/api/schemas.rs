@@ -3,6 +3,8 @@
 //! A context is a namespace for subjects and ids, and a GUID is the hash of a schema. `state.uses` returns the versions
 //! that have an id, including soft-deleted ones.
 
+use std::sync::Arc;
+
 use http_server::HttpError;
 use serde_json::json;
 
@@ -23,12 +25,13 @@ fn forbidden(call: &Call) -> HttpError {
 }
 
 /// A subject's version whose schema has the id in the path, and that the caller may read. That needs DESCRIBE on its
-/// subject, or on that of a version which refers to it. The version under `?subject=` is preferred.
+/// subject, or on that of a version which refers to it. The version under `?subject=` is preferred, and the flag says
+/// that this subject has the id.
 ///
 /// That parameter can also name the context, as `:.context:name`. If it does not and the subject lacks the id, the
 /// subjects of that name in other contexts come next. Each context counts ids from 1, so the default context may have
 /// another schema under the id.
-fn find<'a>(call: &Call, state: &'a State) -> Result<&'a Version> {
+fn find_any<'a>(call: &Call, state: &'a State) -> Result<(&'a Version, bool)> {
     let text = call.path.parameter(0);
     let not_found = || Code::SchemaNotFound.with(format!("Schema {text} not found"));
     let id = text.parse().map_err(|_| not_found())?;
@@ -52,7 +55,26 @@ fn find<'a>(call: &Call, state: &'a State) -> Result<&'a Version> {
     // After the preferred version come the live ones, and then the soft-deleted ones.
     let live = state.uses(context, id).filter(|version| !version.is_deleted);
     let mut candidates = preferred.into_iter().chain(live).chain(state.uses(context, id));
-    candidates.find(|version| may_read(&call.caller, state, version)).ok_or_else(|| forbidden(call))
+    let found = candidates.find(|version| may_read(&call.caller, state, version)).ok_or_else(|| forbidden(call))?;
+    Ok((found, preferred.is_some_and(|preferred| preferred.subject == found.subject)))
+}
+
+/// Like [`find_any`], but fails if the id has several schemas and the request does not decide between them. A record
+/// that is decoded with the wrong one can yield wrong values without an error.
+fn find<'a>(call: &Call, state: &'a State) -> Result<&'a Version> {
+    let (found, is_under_subject) = find_any(call, state)?;
+    let id = found.id;
+    let mut rivals = state.uses(context_of(&found.subject), id).filter(|other| {
+        // The versions of an id mostly share their definition, which saves comparing the texts.
+        !Arc::ptr_eq(&other.definition, &found.definition) && other.definition.schema != found.definition.schema
+    });
+    if rivals.any(|other| !is_under_subject || other.subject == found.subject) {
+        return Err(Code::AmbiguousId.with(format!(
+            "Several schemas have the id {id}. Name the subject with `?subject=`, or permanently delete the versions \
+             of all but one schema; GET /schemas/ids/{id}/versions?deleted=true lists them."
+        )));
+    }
+    Ok(found)
 }
 
 pub(super) fn by_id(call: &Call, state: &State) -> Result<Vec<u8>> {
@@ -70,7 +92,7 @@ pub(super) fn text_by_id(call: &Call, state: &State) -> Result<Vec<u8>> {
 
 /// The versions with the id in the path that the caller may describe. Soft-deleted ones need `?deleted=true`.
 fn uses<'a>(call: &'a Call, state: &'a State) -> Result<impl Iterator<Item = &'a Version>> {
-    let found = find(call, state)?;
+    let (found, _) = find_any(call, state)?;
     let all = state.uses(context_of(&found.subject), found.id);
     Ok(all.filter(|version| {
         (call.wants_deleted() || !version.is_deleted) && may_describe(&call.caller, &version.subject)

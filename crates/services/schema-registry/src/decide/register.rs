@@ -78,6 +78,10 @@ pub(super) fn register(
     if let Some(rules) = &definition.rule_set {
         rules.validate()?;
     }
+    // Inherited values are in the topic already, so only those of the request count.
+    if let (Some(metadata), Some(sent)) = (&definition.metadata, &request.metadata) {
+        metadata.reject_sensitive(sent)?;
+    }
     if imports {
         let (id, number) = imported_numbers(state, subject, &definition, id, number)?;
         return Ok(new_version(state, subject, id, number, definition));
@@ -132,9 +136,11 @@ fn assigned_numbers(
 ) -> Result<(i32, i32)> {
     let context = context_of(subject);
     // A schema that the context already has keeps its id. Different definitions can share a GUID, which is their hash,
-    // so they are compared.
-    let has_definition =
-        |id: &i32| state.uses(context, *id).next().is_some_and(|version| *version.definition == *definition);
+    // so they are compared. An id that another schema has too is not given out again.
+    let has_definition = |id: &i32| {
+        state.uses(context, *id).next().is_some_and(|version| *version.definition == *definition)
+            && state.uses(context, *id).all(|version| version.definition.schema == definition.schema)
+    };
     let known = state.ids(context, definition.guid()).filter(has_definition).last();
     // `register` has found no version with this id and schema, and only an import may choose an id.
     if let Some(id) = id {

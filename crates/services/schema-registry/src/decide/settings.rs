@@ -24,6 +24,9 @@ pub(super) fn set_config(state: &State, scope: &str, config: &Config) -> Result<
     for rules in [&config.default_rule_set, &config.override_rule_set].into_iter().flatten() {
         rules.validate()?;
     }
+    for metadata in [&config.default_metadata, &config.override_metadata].into_iter().flatten() {
+        metadata.reject_sensitive(metadata)?;
+    }
     if let Some(alias) = &config.alias {
         subject::validate_scope(&subject::qualify(subject::context_of(scope), alias))?;
     }

@@ -120,13 +120,38 @@ fn schema_record(subject: &str, id: i32, schema: &str) -> (String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_schema_keeps_an_id_that_the_topic_has_twice() {
+async fn an_id_that_the_topic_has_twice_needs_a_subject_until_one_schema_is_deleted() {
     let broker = TestBroker::in_memory().await;
     fill_topic(&broker, compacted(), &[schema_record("b", 1, "\"int\""), schema_record("a", 1, "\"long\"")]).await;
     let registry = start(&broker, &[]).await;
     let api = Api::of(&registry);
+    for path in ["/schemas/ids/1", "/schemas/ids/1/schema", "/schemas/ids/1?subject=other"] {
+        assert!(api.fails(&format!("GET {path}"), Null, 409).await.contains("/schemas/ids/1/versions"));
+    }
+    assert_eq!(api.get("/schemas/ids/1/schema?subject=a").await, "long");
+    assert_eq!(api.get("/schemas/ids/1/schema?subject=b").await, "int");
+    assert_eq!(api.get("/schemas/ids/1/subjects").await, json!(["a", "b"]));
+    assert_eq!(api.register("new", json!({"schema": "\"long\""})).await, 2);
+
+    api.delete("/subjects/a").await;
+    api.delete("/subjects/a?permanent=true").await;
     assert_eq!(api.get("/schemas/ids/1/schema").await, "int");
-    assert_eq!(api.register("a", json!({"schema": "\"long\""})).await, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sensitive_property_never_reaches_the_topic() {
+    let broker = TestBroker::in_memory().await;
+    let registry = start(&broker, &[]).await;
+    let api = Api::of(&registry);
+    let metadata = json!({"properties": {"token": "hunter2"}, "sensitive": ["token"]});
+    api.fails("POST /subjects/s/versions", json!({"schema": "\"int\"", "metadata": metadata}), 42201).await;
+    api.fails("PUT /config/s", json!({"defaultMetadata": metadata}), 42201).await;
+
+    api.ok("PUT /config/s", json!({"defaultMetadata": {"sensitive": ["token"]}})).await;
+    let with = |properties| json!({"schema": "\"int\"", "metadata": {"properties": properties}});
+    api.fails("POST /subjects/s/versions", with(json!({"token": "hunter2"})), 42201).await;
+    assert_eq!(api.register("s", with(json!({"owner": "shop"}))).await, 1);
+    assert!(!values(&broker).await.contains("hunter2"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
