@@ -27,9 +27,7 @@ REGISTRY = reserve_address()
 FIRST = b'{"long": 1, "double": 0.5, "text": "a", "struct": {"a": 1}, "list": [1]}'
 # After the first record, each of these may get an error. None may change silently.
 ODD_OBJECTS = [
-    b'{"long": 2.0}', b'{"long": "1"}', b'{"long": true}', b'{"long": 1e3}', b'{"double": 1e400}',
-    b'{"double": 1e-400}', b'{"double": 3}', b'{"text": 1}', b'{"struct": [1]}', b'{"struct": {"a": {"b": 1}}}',
-    b'{"list": [1, "a", null]}', b'{"list": {"a": 1}}', b'{"list": [[1]]}', b'{"mixed": [1, 2.5]}',
+    b'{"long": 2.0}', b'{"long": 1e3}', b'{"double": 3}', b'{"mixed": [1, 2.5]}',
     b'{"huge": 123456789012345678901234567890}', b'{"exact": 0.12345678901234567890123}',
     b'{"huger": 1%s}' % (b"0" * 50), b'{"deep": %s1%s}' % (b'{"a":' * 40, b"}" * 40),
     b'{"objects": [{}, {"a": 1}, null]}',
@@ -44,6 +42,16 @@ VALID_OBJECTS = {
     b'{"_kafka": 1, "_KAFKA": {"offset": 1}, "": 1}': {"_kafka_2": 1, "_KAFKA_3": {"offset": 1}, "_": 1},
     b'{"_file": 1, "_pos": 2}': {"_file_2": 1, "_pos_2": 2},
     b'{"empty": {}, "none": [], "nulls": [null], "hollow": {"a": null}, "text": {}}': {},
+}
+# Each field gets values of several kinds, so its column has their text.
+TEXTS = {
+    FIRST: {"long": "1", "double": "0.5", "text": "a", "struct": '{"a":1}', "list": "[1]"},
+    b'{"long": "1", "double": 1e400, "text": 1}': {"long": "1", "double": "1e400", "text": "1"},
+    b'{"long": true, "struct": [1], "list": [1, "a", null]}':
+        {"long": "true", "struct": "[1]", "list": '[1, "a", null]'},
+    b'{"double": 1e-400, "struct": {"a": {"b": 1}}}': {"double": "1e-400", "struct": '{"a":{"b":1}}'},
+    b'{"list": {"a": 1}}': {"list": '{"a":1}'},
+    b'{"list": [[1]]}': {"list": "[[1]]"},
 }
 UNDECODABLE = [b"", b"text", b'{"long": 1', b'{"long": 1} x', b'{"text": "\xff"}', b"[1]", b"[" * 100_000,
                b"\0\0\0\x30\x39unknown schema", b"\0", b'{"text": "\\ud800"}']
@@ -100,6 +108,16 @@ def test_numbers_stay_in_one_column_while_they_widen(lake, is_upsert):
         values = (b'{"n": %d, "price": %s, "lines": [{"prices": [1, %s]}]}' % (it, number, number) for it in range(20))
         lake.send(topic, map(json_sample, values))
         lake.verify(topic)
+
+
+@pytest.mark.parametrize("is_upsert", [False, True])
+def test_values_of_several_kinds_become_text_in_one_column(lake, is_upsert):
+    topic = lake.create(f"texts-{is_upsert}", 1, is_upsert=is_upsert)
+    first, *others = [Sample(*it) for it in TEXTS.items()]
+    lake.send(topic, [first])
+    lake.await_records(topic)
+    lake.send(topic, others)
+    lake.verify(topic)
 
 
 def test_a_new_upsert_table_waits_for_the_remedy_if_its_log_has_lost_records(lake):

@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::options::{ADOPTED_ROWS_PROPERTY, Mode};
-use crate::rows::{FormerTypes, KafkaColumn, Renames, Report, check_schema, kafka_field};
+use crate::rows::{KafkaColumn, Renames, Report, check_schema, kafka_field};
 use crate::topics::Topic;
-use crate::writer::{KeyNames, KeyTypes, Read, ReadReport, Unproven, Versions};
+use crate::writer::{KeyNames, KeyTypes, Read, ReadReport, Stop, Unproven, Versions};
 
 /// The key in each snapshot's summary, and of the table property that outlives the snapshots.
 pub(crate) const KEY: &str = "vltava.progress";
@@ -61,6 +61,12 @@ pub(crate) struct Progress {
     /// Why the table may have rows that the topic lacks. `resume` clears it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) difference: Option<String>,
+    /// Why the next commit was abandoned. It is an obstacle.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stop: Option<Stop>,
+    /// An operator has resumed the table after such a stop, and the difference has not ended since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) may_differ: bool,
     /// By partition, the offset at which the table was emptied. A rebuild starts there.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) emptied_below: BTreeMap<i32, i64>,
@@ -85,9 +91,9 @@ pub(crate) struct Progress {
     /// The schemas of the keys that the table has seen.
     #[serde(default, skip_serializing_if = "KeyTypes::is_empty")]
     pub(crate) key_types: KeyTypes,
-    /// The types that the columns had before a rebuild.
-    #[serde(default, skip_serializing_if = "FormerTypes::is_empty")]
-    pub(crate) former_types: FormerTypes,
+    /// The ids of the columns that could not be joined with the others of their fields, and have been reported.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) split_columns: BTreeSet<i32>,
     /// The rows without `_kafka` in the files of an upsert table. No record can replace or delete them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) foreign_rows: Option<u64>,
@@ -176,6 +182,8 @@ impl Progress {
             lost_below: BTreeMap::new(),
             newest_lost_ms: None,
             difference: None,
+            stop: None,
+            may_differ: false,
             emptied_below: BTreeMap::new(),
             rebuilt_below: BTreeMap::new(),
             errors: Vec::new(),
@@ -184,7 +192,7 @@ impl Progress {
             renames: Renames::default(),
             key_names: KeyNames::default(),
             key_types: KeyTypes::default(),
-            former_types: FormerTypes::default(),
+            split_columns: BTreeSet::new(),
             foreign_rows: None,
             is_edited: Some(false),
             unproven: None,
@@ -356,11 +364,16 @@ impl Progress {
             (self.was_resumed, "it was resumed after it had stopped or differed"),
         ];
         let cause = causes.into_iter().find(|(applies, _)| *applies).map(|(_, cause)| cause.to_owned());
-        self.obstacle(topic).or_else(|| self.difference.clone()).or(cause)
+        self.gap(topic).or_else(|| self.difference.clone()).or(cause)
+    }
+
+    /// Why the table waits for an operator, if it does.
+    pub(crate) fn obstacle(&self, topic: &Topic) -> Option<String> {
+        self.gap(topic).or_else(|| Some(self.stop.as_ref()?.cause.clone()))
     }
 
     /// Why the table cannot continue without a gap, if it cannot.
-    pub(crate) fn obstacle(&self, topic: &Topic) -> Option<String> {
+    fn gap(&self, topic: &Topic) -> Option<String> {
         if let Err(moved) = self.check_not_moved(topic) {
             return Some(moved.to_string());
         }
@@ -405,6 +418,11 @@ impl Progress {
     /// The progress after an operator's `resume`, which accepts every obstacle and difference. A partition with an
     /// obstacle continues at its log's start, and all do if the topic was recreated.
     pub(crate) fn resumed(&self, topic: &Topic, now_ms: i64) -> Progress {
+        // A table that has only stopped before a commit still equals its topic, so a rebuild would lose nothing.
+        if self.stop.is_some() && self.difference.is_none() && self.gap(topic).is_none() {
+            return Progress { stop: None, may_differ: true, ..self.clone() };
+        }
+
         // What describes the table's columns, its keys and its lost or edited rows is always kept. The state of reading
         // the log is kept only for the same topic, which includes a mirror's copy of it. The fields that neither list
         // names return to their initial values, which clears `difference` and `errors`. `accepted` ends the obstacle
@@ -417,7 +435,8 @@ impl Progress {
             renames: self.renames.clone(),
             key_names: self.key_names.clone(),
             key_types: self.key_types.clone(),
-            former_types: self.former_types.clone(),
+            split_columns: self.split_columns.clone(),
+            may_differ: self.stop.is_some() || (self.may_differ && self.difference.is_none()),
             foreign_rows: self.foreign_rows,
             has_moved_keys: self.has_moved_keys,
             versions: self.versions.clone(),

@@ -24,6 +24,7 @@ impl Lake {
             ("vltava.tables.listener", &listener),
             ("vltava.tables.store.url", &format!("file://{}", directory.path().display())),
             ("vltava.tables.table.commit.interval.ms", "1000"),
+            ("vltava.tables.table.columns", "p long"),
             ("vltava.tables.maintenance.interval.ms", "200"),
             ("vltava.tables.merge.min.files", "2"),
         ])

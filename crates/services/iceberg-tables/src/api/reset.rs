@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 use crate::lake::Lake;
 use crate::options::Mode;
 use crate::progress::Progress;
-use crate::rows::{FormerTypes, Rows, Strays};
+use crate::rows::Rows;
 use crate::topics::Topic;
 use crate::values::{Decoder, Value, debezium};
 use crate::writer::{end_of, fetch_schema};
@@ -133,9 +133,6 @@ pub(crate) async fn start_over(
 
     let mut decoder = Decoder::new(lake.registry.clone());
     let mut values = Vec::new();
-    // A stray value has an unusual type for its field, such as `"n/a"` among numbers. It must not decide a column's
-    // type.
-    let mut strays = Strays::default();
     let mut is_json = true;
     let mut avro_type = None;
 
@@ -156,9 +153,6 @@ pub(crate) async fn start_over(
         // A schema shows all types at once, so the first record that has one ends the loop. JSON without a schema shows
         // only the types of its values, so older records are read too.
         is_json = matches!(value, Value::Json(_, None));
-        if let Value::Json(text, None) = &value {
-            strays.count(text);
-        }
 
         if let Value::Typed(_, shape) = &value {
             avro_type = decoder.avro_type(shape).ok().flatten();
@@ -176,15 +170,9 @@ pub(crate) async fn start_over(
     // Appending a row adds the columns that it needs.
     for (record, envelope, value) in values {
         rows.note_envelope(record, &envelope);
-        let appended = match &value {
-            Value::Json(text, None) if !rows.has_valid_types => {
-                rows.append(record, &Value::Json(&strays.remove_from(text), None))
-            }
-            value => rows.append(record, value),
-        };
         // The only error is that the buffer is too large for more columns. The writer adds those when it reads the
         // records.
-        if appended.is_err() {
+        if rows.append(record, &value).is_err() {
             break;
         }
         // The remaining records are older, so their values are converted to the types that the newest one has set.
@@ -193,20 +181,14 @@ pub(crate) async fn start_over(
     // This takes over the fields' former names, and keeps a JSON number a double if the old column was one.
     rows.learn_from(&old_schema, is_json);
 
-    // Each value of a change event gets a column anyway.
-    // A rebuild remembers the old columns' types, so that each value that had a column before gets one again. Only a
-    // rebuild has offsets in `rebuilt_below`.
-    let needs_types = !progress.rebuilt_below.is_empty() && !mode.has_change_events();
-    let former_types = if needs_types { stored.former_types.with(old_schema.root()) } else { FormerTypes::default() };
-
     let commit = lake.new_commit_id();
     let schema = (rows.schema != old_schema).then_some((&rows.schema, rows.last_id));
     // `columns_commit` is the last reset that has changed the columns. With it, a later load detects that a user has
     // rolled the table back to an older snapshot, whose rows the present columns may not show.
     let columns_commit = if schema.is_some() { Some(commit.clone()) } else { stored.columns_commit };
     let renames = rows.renames.clone();
-    let versions = stored.versions.without_rows(avro_type);
-    let progress = Progress { commit, was_reset: true, columns_commit, renames, former_types, versions, ..progress };
+    let versions = stored.stop.map_or(stored.versions, |stop| stop.versions).without_rows(avro_type);
+    let progress = Progress { commit, was_reset: true, columns_commit, renames, versions, ..progress };
     lake.commit(table, Change { schema, removes_all: true, ..Change::default() }, Some(&progress)).await.map(drop)
 }
 

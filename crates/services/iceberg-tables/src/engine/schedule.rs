@@ -209,7 +209,6 @@ impl Slot {
             // new read of its source needs a commit before the next record.
             _ if writer.has_old_files() || writer.has_ended_read() => now,
             _ if writer.progress.difference != writer.committed.difference => now,
-            // During such a read of a table without a key, a commit would show the old and the new rows together.
             _ if writer.defers_commit() => return None,
             Some(committed) => committed + interval,
             None => self.opened + FIRST_COMMIT_DELAY,

@@ -82,11 +82,6 @@ impl Layout {
         })
     }
 
-    /// Whether `vltava.table.columns` names this column.
-    pub(super) fn is_declared(&self, id: i32) -> bool {
-        self.declared_ids.contains(&id)
-    }
-
     /// Gives a new field of the struct with this id its declared members.
     pub(super) fn declare_members(&self, parent_id: i32, field: &mut Field) {
         for (_, declared) in self.waiting.iter().filter(|(id, _)| *id == parent_id) {

@@ -145,7 +145,7 @@ impl Draft<'_> {
         let Some(position) = parent.children.iter().position(|column| column.id == ids[0]) else { return };
         parent.children[position] = join.column.clone();
 
-        // If the field's first column has no numbers, the suffix of the joined one must follow its type.
+        // If the field's first column is not among the joined ones, the suffix of the joined one must follow its type.
         let field = sources::source_name(&join.column).into_owned();
         if sources::named(parent, &field).first() != Some(&position) {
             self.rename_all(join.split.parent_id, &[(field.clone(), field)]);

@@ -15,6 +15,8 @@ use crate::values::defaults::{default_of, same_field};
 pub(crate) struct Fill {
     pub(crate) parent_id: i32,
     pub(crate) column: Field,
+    /// The field's name in the schema.
+    pub(crate) name: String,
     /// The entries of that value in each of the column's leaves.
     value: Vec<Column>,
 }
@@ -61,7 +63,7 @@ impl Rows {
         let mut row = Row::new(&mut batch.columns, &mut seen, &self.layout, kafka_id);
         row.typed(column, member, binding, &default, 0).ok()?;
         let value = batch.columns[column.columns.clone()].to_vec();
-        Some(Fill { parent_id: parent.id, column: column.clone(), value })
+        Some(Fill { parent_id: parent.id, column: column.clone(), name: member.name.clone(), value })
     }
 
     /// Whether each top-level column belongs to a field of this schema.

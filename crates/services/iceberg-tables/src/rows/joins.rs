@@ -1,26 +1,23 @@
-//! Joins the number columns of one field into one column of a type that holds all their values.
+//! Finds the fields that have several columns, and the one column that can replace those.
 //!
-//! Iceberg cannot change a `long` column to `double`, or the scale of a decimal. So the buffered rows put such a number
-//! into a further column, and the commit rewrites the files with the joined column in place of both.
+//! Iceberg cannot change a `long` column to `double` or to `string`. So the buffered rows put such a value into a
+//! further column, and the commit rewrites the files with the joined column in place of both. Numbers get a number type
+//! that holds them all, and values of different kinds become text.
 
-use std::collections::{BTreeMap, HashMap};
-
-use data::decimal::{has_same_digits, write_plain};
-use iceberg::{Batch, Column, Field, Kind, Schema};
+use iceberg::{Batch, Field, Kind, Schema};
 
 use super::convert::is_numeric;
-use super::scalar::{decimal_of, push_number};
+use super::moves::number_text;
+use super::scalar::decimal_of;
 use super::{Rows, sources};
 
-/// The columns of one field that differ only in the type of their numbers, such as `list<long>` and `list<double>`.
+/// The columns of one field.
 pub(crate) struct Split {
     pub(super) parent_id: i32,
     /// In the order of the schema.
     pub(crate) columns: Vec<Field>,
-    /// The type that `vltava.table.columns` declares for the numbers.
-    declared: Option<Kind>,
-    /// A column cannot be replaced, because the table was created with it, or is partitioned or sorted by it.
-    is_fixed: bool,
+    /// Those that must stay: a user has chosen their types, or the table is partitioned or sorted by them.
+    pub(crate) pinned: Vec<Field>,
 }
 
 /// A split with the column that replaces its columns. That column may be one of them.
@@ -30,31 +27,26 @@ pub(crate) struct Join<'a> {
 }
 
 impl Rows {
-    /// The fields whose numbers are in several columns. A column that a new read has emptied does not count, because it
-    /// is removed anyway.
+    /// The fields that have several columns. A column that a new read has emptied does not count unless it must stay.
     pub(crate) fn splits(&self) -> Vec<Split> {
         let root = self.schema.root();
+        let is_pinned = |column: &Field| {
+            column.leaves().iter().any(|leaf| self.layout.is_chosen(leaf.id) || self.source_ids.contains(&leaf.id))
+        };
         let mut splits = Vec::new();
         for (parent_id, name, positions) in self.layout.fields_with_further_columns() {
             let parent = root.find(parent_id).unwrap_or(root);
-            let columns = parent.children.iter().enumerate().filter(|(position, _)| positions.contains(position));
-            let mut by_nesting: BTreeMap<String, Vec<Field>> = BTreeMap::new();
-            for (_, column) in columns {
+            let mut columns = Vec::new();
+            for (_, column) in parent.children.iter().enumerate().filter(|(position, _)| positions.contains(position)) {
+                let is_removed = self.empty_columns.contains(&column.id) && !is_pinned(column);
                 // The routes also lead to a field by its former names.
-                if sources::source_name(column) == name
-                    && is_numeric(item_of(column).kind)
-                    && !self.empty_columns.contains(&column.id)
-                {
-                    by_nesting.entry(with_numbers(column, Kind::Long).type_name()).or_default().push(column.clone());
+                if sources::source_name(column) == name && !is_removed && !sources::is_json_copy(item_of(column)) {
+                    columns.push(column.clone());
                 }
             }
-
-            for columns in by_nesting.into_values().filter(|columns| columns.len() > 1) {
-                let items = || columns.iter().map(item_of);
-                let declared = items().find(|item| self.layout.is_declared(item.id)).map(|item| item.kind);
-                let is_fixed =
-                    items().any(|item| item.id <= self.last_adopted_id || self.source_ids.contains(&item.id));
-                splits.push(Split { parent_id, columns, declared, is_fixed });
+            if columns.len() > 1 {
+                let pinned = columns.iter().filter(|column| is_pinned(column)).cloned().collect();
+                splits.push(Split { parent_id, columns, pinned });
             }
         }
         splits.sort_by_key(|split| split.columns[0].id);
@@ -71,13 +63,26 @@ impl Split {
         self.columns.iter().any(|column| column.id == id || column.find(id).is_some())
     }
 
-    /// The types to try for the joined column, the best first.
-    pub(crate) fn candidates(&self) -> Vec<Kind> {
-        if self.is_fixed || self.declared.is_some() {
-            return Vec::from_iter(self.declared.filter(|_| !self.is_fixed));
-        }
+    /// Whether the other field is a member of a struct in one of these columns.
+    pub(crate) fn encloses(&self, other: &Split) -> bool {
+        self.has_leaf(other.parent_id)
+    }
+
+    /// Whether each column differs from `other` only in the primitive type of its items, as `list<long>` does from
+    /// `list<double>`.
+    pub(super) fn is_nested_like(&self, other: &Field) -> bool {
+        let nesting =
+            |column: &Field| (item_of(column).kind != Kind::Struct).then(|| with_items(column, Kind::Long).type_name());
+        nesting(other).is_some_and(|wanted| self.columns.iter().all(|column| nesting(column).as_ref() == Some(&wanted)))
+    }
+
+    /// The number types to try for the joined column, the best first. There are none unless all columns have numbers.
+    pub(crate) fn number_types(&self) -> Vec<Kind> {
         let kinds = Vec::from_iter(self.columns.iter().map(|column| item_of(column).kind));
         let mut candidates = Vec::new();
+        if !self.is_nested_like(&self.columns[0]) || !kinds.iter().all(|kind| is_numeric(*kind)) {
+            return candidates;
+        }
         // An earlier join may have found that no other type holds the values. Keeping it rewrites only the new files.
         if matches!(kinds[0], Kind::Decimal { precision: Kind::MAX_PRECISION, .. }) {
             candidates.push(kinds[0]);
@@ -85,11 +90,6 @@ impl Split {
         candidates.push(common_kind(&kinds));
         candidates.dedup();
         candidates
-    }
-
-    /// Whether the type may be any decimal, if no candidate holds all values.
-    pub(crate) fn may_be_decimal(&self) -> bool {
-        !self.is_fixed && self.declared.is_none()
     }
 
     /// The most digits after the point among the numbers of a batch. `None` if no decimal has as many, or if one of the
@@ -105,11 +105,30 @@ impl Split {
         u8::try_from(scale).ok().filter(|scale| *scale <= Kind::MAX_PRECISION)
     }
 
-    /// The join to this type. A column that has the type stays, and a new one gets the ids after `last_id`.
-    pub(crate) fn join(&self, kind: Kind, last_id: &mut i32) -> Join<'_> {
-        let first = &self.columns[0];
+    /// The column whose items have this type: one of these, or a new one without ids. All must be nested alike.
+    pub(crate) fn column_of(&self, kind: Kind) -> Field {
         let existing = self.columns.iter().find(|column| item_of(column).kind == kind);
-        let mut column = existing.cloned().unwrap_or_else(|| with_numbers(first, kind));
+        existing.cloned().unwrap_or_else(|| with_items(&self.columns[0], kind))
+    }
+
+    /// The column that holds any value, as its text. It is binary if some values are bytes, which need not be UTF-8.
+    pub(crate) fn text_column(&self) -> Field {
+        let first = &self.columns[0];
+        let text_for = |kinds: Vec<Kind>| {
+            let has_bytes = kinds.iter().any(|kind| matches!(kind, Kind::Binary | Kind::Fixed(_)));
+            if has_bytes { Kind::Binary } else { Kind::String }
+        };
+        if self.is_nested_like(first) {
+            return self.column_of(text_for(self.columns.iter().map(|column| item_of(column).kind).collect()));
+        }
+        let kind = text_for(self.columns.iter().map(|column| column.kind).collect());
+        let existing = self.columns.iter().find(|column| column.kind == kind);
+        existing.cloned().unwrap_or_else(|| Field { id: 0, kind, children: Vec::new(), ..first.clone() })
+    }
+
+    /// The join into this column. A new one gets the ids after `last_id`.
+    pub(crate) fn join(&self, mut column: Field, last_id: &mut i32) -> Join<'_> {
+        let first = &self.columns[0];
         column.assign_ids(last_id);
         Join { split: self, column: Field { name: first.name.clone(), doc: first.doc.clone(), ..column } }
     }
@@ -119,83 +138,6 @@ impl Join<'_> {
     /// The columns whose values move.
     pub(crate) fn moved(&self) -> impl Iterator<Item = &Field> {
         self.split.columns.iter().filter(|column| column.id != self.column.id)
-    }
-
-    /// The leaves of the joined column by their ids, for a batch that has all columns of the split. `None` if a number
-    /// would change, or if two columns have a value for the same place, as after another engine's update.
-    pub(crate) fn apply(&self, batch: &Batch, schema: &Schema) -> Option<HashMap<i32, Column>> {
-        let mut joined = HashMap::new();
-        // Only a map has more than one leaf.
-        for (index, leaf) in self.column.leaves().into_iter().enumerate() {
-            let mut sources = Vec::new();
-            for column in &self.split.columns {
-                let source = schema.root().find(column.leaves()[index].id)?;
-                sources.push((&batch.columns[source.columns.start], source.kind));
-            }
-            joined.insert(leaf.id, merge(&sources, &self.column, leaf)?);
-        }
-        Some(joined)
-    }
-}
-
-/// Merges the same leaf of sibling columns. They have one value or null each for every instance of their struct.
-fn merge(sources: &[(&Column, Kind)], column: &Field, leaf: &Field) -> Option<Column> {
-    let mut merged = Column::of(leaf);
-    let mut entries = Vec::from_iter(sources.iter().map(|(values, _)| values.levels().peekable()));
-    let mut next_values = vec![0; sources.len()];
-    while entries[0].peek().is_some() {
-        let mut present = None;
-        for (source, entries) in entries.iter_mut().enumerate() {
-            if entries.peek()?.0 >= column.definition && present.replace(source).is_some() {
-                return None;
-            }
-        }
-
-        // If all are null, they have the same entry.
-        let chosen = present.unwrap_or(0);
-        for (source, entries) in entries.iter_mut().enumerate() {
-            let mut entry = entries.next();
-            while let Some((definition, repetition)) = entry {
-                if source == chosen {
-                    merged.push_levels(definition, repetition);
-                }
-                if definition == leaf.definition {
-                    let (values, kind) = sources[source];
-                    push_moved(&mut merged, leaf.kind, values, kind, next_values[source])?;
-                    next_values[source] += 1;
-                }
-                entry = entries.next_if(|(_, repetition)| *repetition > column.depth);
-            }
-        }
-    }
-    Some(merged)
-}
-
-/// Appends a value of a column of the type `from`, unless the type `kind` would change it.
-fn push_moved(column: &mut Column, kind: Kind, values: &Column, from: Kind, index: usize) -> Option<()> {
-    if kind.includes(from) {
-        column.push_value(values, index);
-        return Some(());
-    }
-    push_number(column, kind, &number_text(values, from, index)?)
-}
-
-/// A number as JSON. `None` if it has no such text, or more than one.
-fn number_text(values: &Column, kind: Kind, index: usize) -> Option<String> {
-    match kind {
-        Kind::Decimal { scale, .. } => {
-            let mut text = Vec::new();
-            write_plain(values.bytes_at(index), scale.into(), &mut text);
-            String::from_utf8(text).ok()
-        }
-        Kind::Float | Kind::Double => {
-            let number = f64::from_bits(values.words()[index].cast_unsigned());
-            let shortest = format!("{number:?}");
-            // A double such as 2^60 may have been sent as its exact integer, or in the shortest form.
-            let is_ambiguous = number.fract() == 0.0 && !has_same_digits(&shortest, &format!("{number:.0}"));
-            (number.is_finite() && !is_ambiguous).then_some(shortest)
-        }
-        _ => Some(values.words()[index].to_string()),
     }
 }
 
@@ -226,15 +168,15 @@ pub(super) fn item_of(column: &Field) -> &Field {
     }
 }
 
-/// A copy without ids whose numbers have this type. It keeps the levels.
-fn with_numbers(column: &Field, kind: Kind) -> Field {
+/// A copy without ids whose primitive items have this type. It keeps the levels.
+fn with_items(column: &Field, kind: Kind) -> Field {
     let mut copy = Field { id: 0, ..column.clone() };
     match &mut copy.children[..] {
         [keys @ .., item] => {
             for key in keys {
                 clear_ids(key);
             }
-            *item = with_numbers(item, kind);
+            *item = with_items(item, kind);
         }
         [] => copy.kind = kind,
     }

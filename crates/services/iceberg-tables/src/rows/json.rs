@@ -4,8 +4,7 @@
 //! repetition level, which says in which enclosing list it begins an item, or is 0 at the start of a row.
 //!
 //! A value that does not fit becomes a null, and the row collects the schema changes that would make it fit. The caller
-//! applies them and scans the text again. A column is "chosen" if a user has set its type. A "stray" value has a wrong
-//! type, such as `"n/a"` among numbers, and gets no further column.
+//! applies them and scans the text again. A column is "chosen" if a user has set its type.
 
 use data::Result;
 use data::json::Scanner;
@@ -14,10 +13,10 @@ use iceberg::{Column, Field, Kind};
 use super::Row;
 use super::convert::{Fit, is_numeric, is_temporal, push_text};
 use super::evolve::{MAX_COLUMNS, SchemaChange};
+use super::json_type::JsonType;
 use super::renames::present_name;
 use super::scalar::{kind_of_number, push_number};
 use super::sources::source_name;
-use super::strays::JsonType;
 use crate::values::{VALUE_COLUMN, scanner};
 
 pub(super) const OTHER_TYPE: &str = "the value has another type, or the column cannot hold it exactly";
@@ -80,8 +79,8 @@ impl Row<'_> {
         if self.layout.is_chosen(field.id) && !is_promotion {
             self.suggest(field, needed.map(|kind| Field::new("", kind)));
         } else {
-            // JSON has one type of number, so this is no stray value. Only a user's choice makes it one.
-            self.ask_for(needed.map(|kind| SchemaChange::Widen(field.id, kind)));
+            // JSON has one type of number, so only a user's choice makes this one an error.
+            self.ask_for(Some(SchemaChange::Widen(field.id, needed.unwrap_or(Kind::String))));
         }
         self.reject_json(field, (JsonType::Number, needed), repetition)
     }
@@ -97,19 +96,13 @@ impl Row<'_> {
             return Ok(());
         }
         // Some languages write an empty object as `[]`.
-        // An empty value becomes a null without an error. The flag for a list's items is not needed here.
-        if is_empty(&mut scanner(text), &mut false)? {
+        if is_empty(&mut scanner(text))? {
             self.keeps_raw = true;
             self.null(field, repetition);
             return Ok(());
         }
 
-        // The value can deserve a further column only if its source has checked its type, or if its type may have had a
-        // column before the table was rebuilt.
-        if self.may_be_valid() || self.has_former_types {
-            let new = self.infer_field("", text)?;
-            self.suggest(field, new);
-        }
+        self.suggest(field, infer_field("", text)?);
         let found = JsonType::of_next(&mut scanner(text)).expect("a null fits each column");
         self.reject_json(field, (found, None), repetition)
     }
@@ -123,37 +116,29 @@ impl Row<'_> {
         self.reject(field, repetition, OTHER_TYPE)
     }
 
-    /// Whether the source has checked the types of the values: they are rows of a database, or have a schema.
-    fn may_be_valid(&self) -> bool {
-        self.has_valid_types || self.has_schema
-    }
-
     /// Whether a value of another JSON type is converted: for a type that a user has chosen, for a record without a
-    /// schema that is older than the schema of a rebuilt table (`is_replayed`), and in a string column, for a mixed
-    /// list and for the number of a JSON Schema's union.
+    /// schema that is older than the schema of a rebuilt table (`is_replayed`), and for some values in a string column.
     fn converts_to(&self, field: &Field, text: &str) -> bool {
         self.layout.is_chosen(field.id)
             || (self.is_replayed && !self.has_schema)
-            || (field.kind == Kind::String && self.is_valid_mixed_list(text))
-            || (self.union_ids.contains(&field.id) && matches!(text.as_bytes(), [b'-' | b'0'..=b'9', ..]))
+            || (field.kind == Kind::String && self.becomes_text(field, text))
     }
 
-    /// No list can hold the elements of a tuple such as `["a", 1]`, so it becomes JSON text.
-    fn is_valid_mixed_list(&self, text: &str) -> bool {
-        self.may_be_valid()
-            && text.starts_with('[')
-            && is_mixed(&mut scanner(text), 0, &mut Vec::new()).unwrap_or(false)
-    }
-
-    fn infer_field(&self, name: &str, text: &str) -> Result<Option<Field>> {
-        if self.is_valid_mixed_list(text) {
-            Ok(Some(Field::new(name, Kind::String)))
-        } else {
-            infer(name, &mut scanner(text))
+    /// Whether a string column takes a value as its JSON text. Any other value reaches it through a further column, in
+    /// which a placeholder is recognized, and which a read can keep.
+    fn becomes_text(&self, field: &Field, text: &str) -> bool {
+        let takes_scalars = !self.has_schema && !self.needs_exact_types;
+        match text.as_bytes() {
+            [b'-' | b'0'..=b'9', ..] => {
+                let has_no_type = || kind_of_number(text, !text.contains(['.', 'e', 'E'])).is_none();
+                takes_scalars || self.union_ids.contains(&field.id) || has_no_type()
+            }
+            [b't' | b'f', ..] => takes_scalars,
+            _ => is_mixed_list(text),
         }
     }
 
-    /// Proposes a further column for a field. After the scan, the proposal is dropped if the value is a stray one.
+    /// Proposes a further column for a field. After the scan, the proposal is dropped if the value is an error.
     fn suggest(&mut self, field: &Field, new: Option<Field>) {
         self.further.extend(new.filter(|_| self.further.len() < MAX_COLUMNS).map(|new| (field.id, new)));
     }
@@ -196,7 +181,7 @@ impl Row<'_> {
         let suggested = self.further.len();
         self.items(field, scanner, b']', repetition)?;
 
-        if self.further.len() > suggested && self.is_valid_mixed_list(start.skip()?) {
+        if self.further.len() > suggested && is_mixed_list(start.skip()?) {
             self.further.truncate(suggested);
             self.suggest(field, Some(Field::new("", Kind::String)));
         }
@@ -315,17 +300,16 @@ impl Row<'_> {
             return scanner.word("null");
         }
         let text = scanner.skip()?;
-        let mut has_items = false;
-        if is_empty(&mut crate::values::scanner(text), &mut has_items)? {
-            // The length of a list such as `[null]` is in no column.
-            self.keeps_raw |= has_items;
+        if is_empty(&mut crate::values::scanner(text))? {
+            // It shows no type for a column, so only the raw value tells it from a null.
+            self.keeps_raw = true;
             return Ok(());
         }
 
         // The note becomes the row's error only if the next attempt has no column for the member either.
         self.note(parent, Some(name), NO_COLUMN);
         if self.changes.len() < MAX_COLUMNS && self.columns.len() < MAX_COLUMNS {
-            self.ask_for(self.infer_field(name, text)?.map(|field| SchemaChange::Add(parent.id, field)));
+            self.ask_for(infer_field(name, text)?.map(|field| SchemaChange::Add(parent.id, field)));
         }
         Ok(())
     }
@@ -365,8 +349,7 @@ fn push_json(column: &mut Column, kind: Kind, text: &str, converts: bool) -> Opt
 }
 
 /// Whether a value consists of nulls, objects and lists only. It stops at anything else.
-/// It sets `has_items` if a list has an element.
-fn is_empty(scanner: &mut Scanner<'_>, has_items: &mut bool) -> Result<bool> {
+fn is_empty(scanner: &mut Scanner<'_>) -> Result<bool> {
     let close = match scanner.peek() {
         Some(b'n') => return scanner.word("null").map(|()| true),
         Some(b'[') => b']',
@@ -378,13 +361,17 @@ fn is_empty(scanner: &mut Scanner<'_>, has_items: &mut bool) -> Result<bool> {
         if close == b'}' {
             scanner.name()?;
         }
-        *has_items |= close == b']';
-        if !is_empty(scanner, has_items)? {
+        if !is_empty(scanner)? {
             return Ok(false);
         }
         has_more = scanner.more(close)?;
     }
     Ok(true)
+}
+
+/// No list can hold the elements of a tuple such as `["a", 1]`, so it becomes JSON text.
+fn is_mixed_list(text: &str) -> bool {
+    text.starts_with('[') && is_mixed(&mut scanner(text), 0, &mut Vec::new()).unwrap_or(false)
 }
 
 /// Whether the values at one depth of nested lists have several types. `types` has the first one at each depth.
@@ -431,6 +418,10 @@ pub(super) fn without_nan(text: &str) -> Option<String> {
     (finite != text).then_some(finite)
 }
 
+fn infer_field(name: &str, text: &str) -> Result<Option<Field>> {
+    if is_mixed_list(text) { Ok(Some(Field::new(name, Kind::String))) } else { infer(name, &mut scanner(text)) }
+}
+
 /// The field for a value. `None` if it has only nulls and empty containers. Of a list, the first element with a type
 /// decides; further rounds add what the others need.
 fn infer(name: &str, scanner: &mut Scanner<'_>) -> Result<Option<Field>> {
@@ -460,7 +451,7 @@ fn infer(name: &str, scanner: &mut Scanner<'_>) -> Result<Option<Field>> {
             }
             return Ok((!members.is_empty()).then(|| Field::nested(name, Kind::Struct, members)));
         }
-        _ => scanner.number().map(|(text, is_integer)| kind_of_number(text, is_integer))?,
+        _ => scanner.number().map(|(text, is_integer)| kind_of_number(text, is_integer).or(Some(Kind::String)))?,
     };
     Ok(kind.map(|kind| Field::new(name, kind)))
 }

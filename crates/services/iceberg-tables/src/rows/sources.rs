@@ -76,6 +76,16 @@ pub(super) fn numbered(parent: &Field, number: &str) -> Vec<usize> {
     positions(parent, |column| lines(column).any(|line| line == number))
 }
 
+/// Whether this is the struct in which an earlier release stored Protobuf's `Struct`, `Value` or `ListValue`. It is
+/// still filled beside the field's JSON text, so it has no values of its own.
+pub(super) fn is_json_copy(column: &Field) -> bool {
+    let is_json_type = |line: &str| {
+        line.rsplit_once(" of google.protobuf.")
+            .is_some_and(|(_, name)| matches!(name, "Struct" | "Value" | "ListValue"))
+    };
+    column.children.iter().flat_map(lines).any(is_json_type)
+}
+
 /// The id of the first column of the field that `column` belongs to.
 pub(crate) fn first_of_field(parent: &Field, column: &Field) -> i32 {
     if !is_linked(column) {

@@ -55,7 +55,8 @@ async fn unchanged_bit_string_keeps_its_value() {
 #[tokio::test(start_paused = true)]
 async fn bit_string_is_not_read_as_the_text_of_a_number() {
     let world = World::new(1, &[("columns", "v long")], None);
-    world.commit_values([bits(&json!({"length": "8"}), b"1")]).await;
+    let value = bits(&json!({"length": "8"}), b"1");
+    assert!(world.commit_despite_stop(&[record(0, 0, None, Some(value))]).await.is_some());
     assert_eq!(world.rows().await, [(json!({"v_binary": "1"}), None)]);
 }
 

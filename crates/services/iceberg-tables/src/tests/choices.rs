@@ -124,20 +124,20 @@ async fn conditions(world: &World) -> Vec<Active> {
 
 #[tokio::test(start_paused = true)]
 async fn declaration_in_a_remedy_ends_the_errors() {
-    let strays = (0..12).map(|n| json!({"a": {"n": if n == 0 { json!(1) } else { json!("n/a") }}}));
+    let texts = vec![json!({"a": {"n": "n/a"}}); 10];
     let members = |n: i32| serde_json::Map::from_iter((0..100).map(|it| (format!("user{n}-{it}"), json!(1))));
     let map_keys = (0..11).map(|n| json!({"id": n, "scores": members(n)}));
     let in_list = |wrap: fn(Value) -> Value| Vec::from_iter((0..11).map(|n| json!({"l": [wrap(members(n).into())]})));
-    let prices = (0..12).map(|n| json!({"l": [{"n": if n == 0 { json!(1) } else { json!("n/a") }}]}));
-    for (log, name, declared) in [
-        (in_list(|map| json!({"a": 1, "m": map})), "table-full", "id int, l.m map<string, long>"),
-        (in_list(|map| map), "table-full", "id int, l list<map<string, long>>"),
-        (Vec::from_iter(prices), "table-column-errors", "id int, l.n string"),
-        (vec![json!({"id": 0.5}); 10], "table-column-errors", "id double"),
-        (Vec::from_iter(strays), "table-column-errors", "id int, a.n string"),
-        (Vec::from_iter(map_keys), "table-full", "id int, scores map<string, long>"),
+    let prices = vec![json!({"l": [{"n": "n/a"}]}); 10];
+    for (log, before, name, declared) in [
+        (in_list(|map| json!({"a": 1, "m": map})), "id int", "table-full", "id int, l.m map<string, long>"),
+        (in_list(|map| map), "id int", "table-full", "id int, l list<map<string, long>>"),
+        (prices, "id int, l.n long", "table-column-errors", "id int, l.n string"),
+        (vec![json!({"id": 0.5}); 10], "id int", "table-column-errors", "id double"),
+        (texts, "id int, a.n long", "table-column-errors", "id int, a.n string"),
+        (Vec::from_iter(map_keys), "id int", "table-full", "id int, scores map<string, long>"),
     ] {
-        let mut world = World::new(1, &[("columns", "id int")], None);
+        let mut world = World::new(1, &[("columns", before)], None);
         let log: Vec<Vec<u8>> = log.iter().map(|value| value.to_string().into()).collect();
         world.commit_values(log.clone()).await;
         let [condition] = &conditions(&world).await[..] else { panic!("{name} is not the only condition") };
@@ -157,7 +157,7 @@ async fn declaration_in_a_remedy_ends_the_errors() {
 
 #[tokio::test(start_paused = true)]
 async fn errors_are_reported_only_while_they_keep_coming() {
-    let world = World::new(1, &[("partition.by", "none")], None);
+    let world = World::new(1, &[("partition.by", "none"), ("columns", "n long")], None);
     let rare = (0..1500).map(|n| if n % 120 == 1 { r#"{"n":"n/a"}"# } else { r#"{"n":1}"# });
     world.commit_values(rare).await;
     assert_eq!(conditions(&world).await.len(), 0);

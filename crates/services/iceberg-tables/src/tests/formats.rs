@@ -77,20 +77,22 @@ async fn avro_keeps_its_types_and_promotes_columns() {
     // 7, -1.50, 1,000 ms, "x", {"a": 0.5}, null
     let first = framed(1, b"\x0e\x04\xff\x6a\xd0\x0f\x04\x02x\x02\x02a\x02\x00\x00\x00\x3f\x00\x00");
     world.commit_values([first.clone()]).await;
-    let renamed = encode(SchemaType::Avro, &schemas, 3, json!({"n": "x", "new": false}));
     let wider = framed(2, b"\x80\x80\x80\x80\x40\x02\x05\x01");
-    world.commit_values([wider, renamed, first[..9].to_vec(), framed(50, b""), first]).await;
+    world.commit_values([wider, first[..9].to_vec(), framed(50, b""), first]).await;
     assert_eq!(
         world.columns().await,
         "n: long, price: decimal(30, 2), at: timestamptz, either: struct<int: int, string: string>, \
-         sizes: map<string, float>, next: string, new: boolean, n_string: string"
+         sizes: map<string, float>, next: string, new: boolean"
     );
     let rows = world.rows().await;
     let expected = json!({"n": 7, "price": "-1.50", "at": 1_000_000, "either": {"string": "x"}, "sizes": [["a", 0.5]]});
-    assert_eq!([&rows[0], &rows[5]], [&(expected, None); 2]);
+    assert_eq!([&rows[0], &rows[4]], [&(expected, None); 2]);
     assert_eq!(rows[1], (json!({"n": 1_i64 << 33, "price": "0.05", "new": true}), None));
-    assert_eq!(rows[2], (json!({"n_string": "x", "new": false}), None));
-    assert!(error_of(&rows[3]).starts_with("invalid Avro") && error_of(&rows[4]).contains("no schema with id 50"));
+    assert!(error_of(&rows[2]).starts_with("invalid Avro") && error_of(&rows[3]).contains("no schema with id 50"));
+
+    world.commit_values([encode(SchemaType::Avro, &schemas, 3, json!({"n": "x", "new": false}))]).await;
+    let rows = world.rows().await;
+    assert_eq!([0, 1, 5].map(|index| &rows[index].0["n"]), ["7", "8589934592", "x"]);
 }
 
 #[tokio::test]
@@ -193,28 +195,28 @@ async fn recursive_avro_record_becomes_json() {
 }
 
 #[tokio::test]
-async fn json_schema_gives_each_type_of_a_union_a_column() {
+async fn json_schema_gives_the_types_of_a_union_one_column() {
     let schema = |kind: Value| json!({"type": "object", "properties": {"v": kind}}).to_string();
     let schemas =
         [schema(json!({"type": "integer"})), schema(json!({"oneOf": [{"type": "integer"}, {"type": "string"}]}))];
     let world = world(SchemaType::Json, &schemas).await;
     world.commit_values([framed(1, br#"{"v":1}"#)]).await;
     world.commit_values([framed(2, br#"{"v":"x"}"#), framed(2, br#"{"v":2}"#)]).await;
-    assert_eq!(world.rows().await, [json!({"v": 1}), json!({"v_string": "x"}), json!({"v": 2})].map(|row| (row, None)));
+    assert_eq!(world.rows().await, ["1", "x", "2"].map(|text| (json!({"v": text}), None)));
 }
 
 #[tokio::test]
-async fn string_column_takes_no_numbers_of_a_field_that_has_a_number_column() {
+async fn numbers_and_strings_of_an_open_type_share_one_column_in_any_order() {
     let schema = |kind: Value| json!({"type": "object", "properties": {"v": kind}}).to_string();
     let schemas = [schema(json!({})), schema(json!({"anyOf": [{"type": "number"}, {"type": "string"}]}))];
     let value = |id: i32, text: &str| framed(id, format!(r#"{{"v":{text}}}"#).as_bytes());
-    for (first, numbers) in [(["10", r#""n/a""#], "v"), ([r#""n/a""#, "10"], "v_double")] {
+    for first in [["10", r#""n/a""#], [r#""n/a""#, "10"]] {
         for id in [1, 2] {
             let world = world(SchemaType::Json, &schemas).await;
             world.commit_values(first.map(|text| value(1, text))).await;
             world.commit_values([value(id, "1"), value(id, "10.5")]).await;
             let rows = world.rows().await;
-            let sum: f64 = rows.iter().filter_map(|(row, _)| row[numbers].as_f64()).sum();
+            let sum: f64 = rows.iter().filter_map(|(row, _)| row["v"].as_str()?.parse::<f64>().ok()).sum();
             assert_eq!(sum, 21.5, "schema {id}: {rows:?}");
         }
     }
@@ -294,14 +296,15 @@ async fn debezium_events_in_connect_json_get_the_source_tables_types() {
     for (offset, (key, value)) in events.into_iter().enumerate() {
         append(&mut writer, &record(0, offset as i64, Some(key), Some(value.into()))).await.unwrap();
         writer.commit().await.unwrap();
+        assert_eq!(world.columns().await.contains("at: timestamptz"), offset < 2);
     }
-    assert_eq!(
-        world.columns().await,
-        "price: decimal(10, 2), amount: string, day: date, at: timestamptz, blob: binary, at_string: string"
-    );
+    assert_eq!(world.columns().await, "price: decimal(10, 2), amount: string, day: date, at: string, blob: binary");
     let rows = world.rows().await;
-    assert_eq!(rows[0], (json!({"price": "-1.50", "amount": "1.234", "day": 2, "at": 1_000_000, "blob": "ab"}), None));
-    assert_eq!(rows[1..], [(json!({"day": 3, "at_string": "infinity", "blob": "ab"}), None)]);
+    assert_eq!(
+        rows[0],
+        (json!({"price": "-1.50", "amount": "1.234", "day": 2, "at": "1970-01-01T00:00:01Z", "blob": "ab"}), None)
+    );
+    assert_eq!(rows[1..], [(json!({"day": 3, "at": "infinity", "blob": "ab"}), None)]);
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! A JSON value arrives unchanged, or its row says why not.
+//! A JSON value arrives unchanged or as its text, or its row says why not.
 
 use runtime::Random;
 use serde_json::{Map, Value, json};
@@ -36,6 +36,18 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
+/// Parsing would round the digits of a decimal.
+fn quote_numbers(json: &str) -> String {
+    let (mut quoted, mut rest) = (String::new(), json);
+    while let Some(start) = rest.find(|first: char| matches!(first, '"' | '-' | '0'..='9')) {
+        let token = crate::values::scanner(&rest[start..]).skip().unwrap();
+        let quote = if token.starts_with('"') { "" } else { "\"" };
+        quoted.extend([&rest[..start], quote, token, quote]);
+        rest = &rest[start + token.len()..];
+    }
+    quoted + rest
+}
+
 /// A null member is an absent one, an empty value may have no column, and a number has no type.
 fn is_same(row: &Value, value: &Value) -> bool {
     match (row, value) {
@@ -43,9 +55,12 @@ fn is_same(row: &Value, value: &Value) -> bool {
         (Value::Object(own), Value::Object(other)) => {
             own.keys().chain(other.keys()).all(|key| is_same(&row[key], &value[key]))
         }
-        // This is a decimal.
+        // This is a decimal, or the text of a number.
         (Value::String(own), Value::Number(other)) => {
             own.parse().ok() == other.as_f64() && data::decimal::has_same_digits(own, &other.to_string())
+        }
+        (Value::String(own), Value::Bool(_) | Value::Array(_) | Value::Object(_)) => {
+            serde_json::from_str(&quote_numbers(own)).is_ok_and(|parsed| is_same(&parsed, value))
         }
         (Value::Array(own), Value::Array(other)) => {
             own.len() == other.len() && own.iter().zip(other).all(|(a, b)| is_same(a, b))
@@ -60,8 +75,7 @@ fn is_same(row: &Value, value: &Value) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn generated_values_arrive_unchanged_or_with_an_error_and_their_bytes() {
-    let (mut exact, mut errors) = (0, 0);
+async fn generated_values_arrive_unchanged_or_as_their_text() {
     for seed in seeds(4) {
         let (world, random) = (World::new(seed, &[("partition.by", "none")], None), Random::seeded(!seed));
         let values: Vec<Value> = (0..200).map(|_| generate(&random, 7, 0)).filter(Value::is_object).collect();
@@ -73,16 +87,9 @@ async fn generated_values_arrive_unchanged_or_with_an_error_and_their_bytes() {
         let rows = world.rows_of(&world.table().await.unwrap()).await;
         assert_eq!(rows.len(), values.len());
         for ((data, kafka), value) in rows.into_values().map(split).zip(&values) {
-            if kafka["error"].is_null() {
-                assert!(is_same(&data, value), "seed {seed}: {data} for {value}");
-                exact += 1;
-            } else {
-                assert_eq!(kafka["value"], value.to_string());
-                errors += 1;
-            }
+            assert!(kafka["error"].is_null() && is_same(&data, value), "seed {seed}: {data} {kafka} for {value}");
         }
     }
-    assert!(exact > 2 * errors && errors > 0, "{exact} exact rows, {errors} with errors");
 }
 
 #[tokio::test(start_paused = true)]
@@ -91,14 +98,7 @@ async fn numbers_keep_their_digits() {
     world
         .commit_values([r#"{"n":2,"p":2,"big":18446744073709551617,"fine":0.1234567890123456789012}"#, r#"{"p":2.75}"#])
         .await;
-    world
-        .commit_values([
-            r#"{"n":2.75,"p":3}"#,
-            r#"{"n":2.0e1,"p":9007199254740993}"#,
-            r#"{"p":1e400}"#,
-            r#"{"p":1e-400}"#,
-        ])
-        .await;
+    world.commit_values([r#"{"n":2.75,"p":3}"#, r#"{"n":2.0e1,"p":9007199254740993}"#]).await;
     assert_eq!(world.columns().await, "n: double, p: decimal(38, 2), big: decimal(38, 0), fine: decimal(38, 22)");
     let rows = world.rows().await;
     assert_eq!(
@@ -108,21 +108,42 @@ async fn numbers_keep_their_digits() {
     assert_eq!(rows[1], (json!({"p": "2.75"}), None));
     assert_eq!(rows[2], (json!({"n": 2.75, "p": "3.00"}), None));
     assert_eq!(rows[3], (json!({"n": 20.0, "p": "9007199254740993.00"}), None));
-    for (data, error) in &rows[4..] {
-        assert_eq!((data, error.as_deref().and_then(|it| it.split(':').next())), (&json!({}), Some("p (double)")));
-    }
+
+    world.commit_values([r#"{"p":1e400}"#, r#"{"p":1e-400}"#]).await;
+    let texts = Vec::from_iter(world.rows().await.into_iter().map(|(row, _)| row["p"].clone()));
+    assert_eq!(texts, ["2.00", "2.75", "3.00", "9007199254740993.00", "1e400", "1e-400"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn stray_and_empty_values_change_no_column() {
+async fn value_of_another_kind_turns_its_field_into_one_column_of_text() {
     let world = World::new(1, &[], None);
-    world.commit_values([r#"{"n":1,"l":[1],"s":{"a":1},"metadata":{},"tags":[],"more":{"a":[null]}}"#]).await;
-    world.commit_values([r#"{"n":"n/a"}"#, r#"{"l":[true]}"#, r#"{"s":[]}"#, r#"{"l":[1,2.5]}"#]).await;
+    world
+        .commit_values([r#"{"n":1,"l":[1,null],"s":{"a":[{"b":"\""},{}],"c":[true]},"items":[{"x":1},{},{"x":2}]}"#])
+        .await;
+    world.commit_values([r#"{"n":"n/a","l":[true],"s":7,"items":[{"x":[3]}]}"#]).await;
+    world.commit_values([r#"{"n":1.50,"s":{"d":1}}"#]).await;
 
-    assert_eq!(world.columns().await, "n: long, l: list<double>, s: struct<a: long>");
-    let rows = world.rows().await;
-    assert_eq!(Vec::from_iter(rows.iter().map(|(_, error)| error.is_some())), [false, true, true, false, false]);
-    assert_eq!(rows[4].0, json!({"l": [1.0, 2.5]}));
+    assert_eq!(world.columns().await, "n: string, l: list<string>, s: string, items: list<struct<x: string>>");
+    let expected = [
+        json!({"n": "1", "l": ["1", null], "s": r#"{"a":[{"b":"\""},{}],"c":[true]}"#, "items": [{"x": "1"}, {}, {"x": "2"}]}),
+        json!({"n": "n/a", "l": ["true"], "s": "7", "items": [{"x": "[3]"}]}),
+        json!({"n": "1.50", "s": r#"{"d":1}"#}),
+    ];
+    assert_eq!(world.rows().await, expected.map(|row| (row, None)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn empty_value_changes_no_column_and_keeps_its_record() {
+    let world = World::new(1, &[], None);
+    let values =
+        [r#"{"s":{"a":1}}"#, r#"{"metadata":{}}"#, r#"{"tags":[]}"#, r#"{"more":{"a":[null]}}"#, r#"{"s":[]}"#];
+    world.commit_values(values).await;
+
+    assert_eq!(world.columns().await, "s: struct<a: long>");
+    let rows = world.rows_of(&world.table().await.unwrap()).await;
+    for (row, value) in rows.values().zip(values).skip(1) {
+        assert_eq!((&row["_kafka"]["value"], &row["_kafka"]["error"]), (&json!(value), &Value::Null));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -551,6 +551,8 @@ async fn placeholder_whose_value_may_have_been_missed_is_reported() {
         topic.wait(60_000);
         if compacts {
             topic.compact();
+            assert!(matches!(topic.world.try_commit(&topic.logs[0]).await, Err(Error::Stopped(_))));
+            topic.resume().await;
         }
         match (topic.catch_up().await.difference, cause) {
             (None, None) => assert_eq!(topic.values().await["a"], "second"),

@@ -60,7 +60,8 @@ async fn each_value_is_in_one_column_after_any_changes_of_its_type() {
 
         let rows = world.rows().await;
         assert_eq!(rows.len(), chosen.len());
-        for ((row, error), (.., expected)) in rows.iter().zip(chosen) {
+        assert!(!world.columns().await.contains("v_"), "seed {seed}");
+        for ((row, error), (kind, _, expected)) in rows.iter().zip(chosen) {
             let found: Vec<&Value> = row.as_object().unwrap().values().collect();
             // A number can be in a column of another number type, where a decimal is read as text.
             let text = |it: &Value| it.as_str().map_or(it.to_string(), str::to_owned);
@@ -69,39 +70,48 @@ async fn each_value_is_in_one_column_after_any_changes_of_its_type() {
                 let [own, other] = [it, expected].map(|it| text(it).parse::<f64>().ok());
                 is_number(it) && own.is_some() && own == other && has_same_digits(&text(it), &text(expected))
             };
-            let is_same = |it: &Value| it == expected || is_same_number(it);
+            let as_text = match kind["name"].as_str().and_then(|name| name.rsplit('.').next()) {
+                Some("Date") => "1970-01-04".to_owned(),
+                Some("MicroTimestamp") => "1970-01-01T00:00:00.000005".to_owned(),
+                Some("ZonedTimestamp") => "1970-01-01T00:00:01Z".to_owned(),
+                _ => text(expected),
+            };
+            // Two lists have become a list of text before a third type has made that JSON.
+            let is_list_of_text = |it: &Value| *expected == json!([1, 2]) && text(it) == r#"["1","2"]"#;
+            let is_same = |it: &Value| it == expected || is_same_number(it) || *it == as_text || is_list_of_text(it);
             assert!(matches!(found[..], [only] if is_same(only)) && error.is_none(), "seed {seed}: {row} {error:?}");
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn rebuild_has_the_newest_type_and_converts_only_what_stays_the_same() {
-    let world = World::new(1, &[], None);
+async fn rebuild_has_the_newest_type_only_if_all_values_stay_the_same() {
     let (text, number) = (json!({"type": "string"}), json!({"type": "int32"}));
-    let log = [envelope(&text, &json!("12")), envelope(&text, &json!("012")), envelope(&number, &json!(3))];
-    world.commit_values(log.clone()).await;
-    assert_eq!(world.columns().await, "v: string, v_int: int");
+    for (old, columns, values) in [("12", "v: int", json!([12, 3])), ("012", "v: string", json!(["012", "3"]))] {
+        let world = World::new(1, &[], None);
+        let log = [envelope(&text, &json!(old)), envelope(&number, &json!(3))];
+        world.commit_values(log.clone()).await;
+        assert_eq!(world.columns().await, "v: string");
 
-    world.rebuild(&log).await;
-    assert_eq!(world.columns().await, "v: int, v_string: string");
-    assert_eq!(
-        world.rows().await,
-        [json!({"v": 12}), json!({"v_string": "012"}), json!({"v": 3})].map(|it| (it, None))
-    );
+        world.rebuild(&log).await;
+        assert_eq!(world.columns().await, columns);
+        assert_eq!(Value::from_iter(world.rows().await.into_iter().map(|(row, _)| row["v"].clone())), values);
 
-    // Later records are not converted.
-    world.commit_values([envelope(&text, &json!("4"))]).await;
-    assert_eq!(world.rows().await[3].0, json!({"v_string": "4"}));
+        // Later records are not converted.
+        world.commit_values([envelope(&text, &json!("4"))]).await;
+        assert_eq!(world.rows().await[2].0, json!({"v": "4"}));
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn declared_column_is_promoted_or_gets_a_further_one_for_a_value_that_it_cannot_hold() {
+async fn declared_column_is_promoted_or_stops_the_table_at_a_value_that_it_cannot_hold() {
     let world = World::new(1, &[("columns", "v int")], None);
     let (long, text) = (json!({"type": "int64"}), json!({"type": "string"}));
     world.commit_values([envelope(&long, &json!(1)), envelope(&text, &json!("2"))]).await;
     assert_eq!(world.columns().await, "v: int");
-    world.commit_values([envelope(&long, &json!(i64::MAX)), envelope(&text, &json!("x"))]).await;
+    world.commit_values([envelope(&long, &json!(i64::MAX))]).await;
+    let stop = world.commit_despite_stop(&[record(0, 3, None, Some(envelope(&text, &json!("x"))))]).await;
+    assert!(stop.is_some_and(|cause| cause.contains("the columns v, v_string")));
 
     let expected = [json!({"v": 1}), json!({"v": 2}), json!({"v": i64::MAX}), json!({"v_string": "x"})];
     assert_eq!(world.rows().await, expected.map(|row| (row, None)));
@@ -175,11 +185,11 @@ async fn unchanged_value_survives_a_rename_or_its_row_has_an_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unchanged_value_stays_in_the_column_of_its_earlier_type() {
+async fn unchanged_value_survives_a_change_of_its_type() {
     let world = World::new(1, &[], None);
     commit(&world, &event(0, Some("1"), "c", json!({"doc": "large"}))).await;
     commit(&world, &event(1, Some("1"), "u", json!({"doc": [PLACEHOLDER]}))).await;
-    assert_eq!(world.columns().await, "doc: string, doc_list_string: list<string>");
+    assert_eq!(world.columns().await, "doc: string");
     assert_eq!(world.rows().await, [(json!({"doc": "large"}), None)]);
 }
 

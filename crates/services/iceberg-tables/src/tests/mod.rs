@@ -20,6 +20,7 @@ mod resets;
 mod rewrites;
 mod service;
 mod signing;
+mod stops;
 mod tokens;
 
 use std::collections::BTreeMap;
@@ -39,7 +40,7 @@ use types::{TopicPartition, Uuid};
 use vltava_client::{ConsumerRecord, TimestampType};
 
 use crate::api::start_over;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::lake::{Lake, Maintenance, TableState};
 use crate::options::Options;
 use crate::progress::Progress;
@@ -133,8 +134,7 @@ impl World {
 
     /// Rebuilds the table from these values, which are the whole log of partition 0.
     async fn rebuild(&self, values: &[Vec<u8>]) {
-        let records = (0..).zip(values).map(|(offset, value)| record(0, offset, None, Some(value.clone())));
-        self.rebuild_from(&records.collect::<Vec<_>>()).await;
+        self.rebuild_from(&records_of(values)).await;
     }
 
     /// The same with the records of all partitions, the oldest first.
@@ -159,6 +159,35 @@ impl World {
             append(&mut writer, record).await.unwrap();
         }
         writer.commit().await.unwrap();
+    }
+
+    /// Commits those of the records that the table has not read.
+    async fn try_commit(&self, records: &[ConsumerRecord]) -> Result<()> {
+        let mut writer = self.open(&self.process()).await?;
+        for record in records {
+            if record.offset >= writer.progress.positions[record.partition.partition as usize].0 {
+                append(&mut writer, record).await?;
+            }
+        }
+        writer.commit().await
+    }
+
+    /// Commits the records, after a `resume` if the table stops. Returns the cause of that stop.
+    async fn commit_despite_stop(&self, records: &[ConsumerRecord]) -> Option<String> {
+        let cause = match self.try_commit(records).await {
+            Ok(()) => return None,
+            Err(Error::Stopped(cause)) => cause,
+            Err(error) => panic!("{error}"),
+        };
+        self.resume().await;
+        self.try_commit(records).await.unwrap();
+        Some(cause)
+    }
+
+    async fn resume(&self) {
+        let resumed = self.progress().await.resumed(&self.topic, START_MS);
+        let resumed = Progress { commit: self.lake.new_commit_id(), ..resumed };
+        self.lake.commit(&self.table().await.unwrap(), iceberg::Change::default(), Some(&resumed)).await.unwrap();
     }
 
     async fn progress(&self) -> Progress {
@@ -231,6 +260,11 @@ fn record(partition: i32, offset: i64, key: Option<String>, value: Option<Vec<u8
         value: value.map(Bytes::from),
         headers: Vec::new(),
     }
+}
+
+/// The values as the whole log of partition 0.
+fn records_of(values: &[Vec<u8>]) -> Vec<ConsumerRecord> {
+    (0..).zip(values).map(|(offset, value)| record(0, offset, None, Some(value.clone()))).collect()
 }
 
 async fn append(writer: &mut Writer, record: &ConsumerRecord) -> Result<()> {

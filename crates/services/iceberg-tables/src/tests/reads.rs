@@ -1,6 +1,7 @@
 //! A new read of the source makes a table equal to it, and never takes a row that the source still has.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use data::read::{END_HEADER, END_KEY, End, PART_HEADER, Part};
 use runtime::Random;
@@ -200,7 +201,7 @@ async fn short_read_removes_rows_only_if_nothing_but_compaction_can_have_taken_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn replaced_column_stays_for_the_rows_of_a_lost_log() {
+async fn values_of_a_lost_log_move_to_the_column_of_a_read() {
     let world = World::new(1, UPSERT, None);
     let mut lost = Topic { has_keys: true, ..Topic::default() };
     (0..4).for_each(|index| lost.change(index * PARTITIONS, Some(json!(5)), None));
@@ -217,7 +218,42 @@ async fn replaced_column_stays_for_the_rows_of_a_lost_log() {
     }
     writer.commit().await.unwrap();
     world.commit_records(&[]).await;
-    assert_eq!(world.columns().await, "id: long, v: string, v_long: long");
+    assert_eq!(world.columns().await, "id: long, v: string");
+    assert!(sorted_rows(&world).await.iter().any(|row| row["v"] == "5"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_gives_its_type_to_a_table_that_an_engine_has_edited() {
+    let world = World::new(1, UPSERT, None);
+    let mut topic = Topic { has_keys: true, ..Topic::default() };
+    topic.change(0, Some(json!("a")), None);
+    world.commit_records(&topic.records).await;
+    world.lake.commit(&world.table().await.unwrap(), iceberg::Change::default(), None).await.unwrap();
+    topic.change(0, Some(json!(1)), Some(Part::Row(ID)));
+    topic.end(1);
+    world.try_commit(&topic.records).await.unwrap();
+    world.commit_records(&[]).await;
+    assert_eq!(world.columns().await, "id: long, v: long");
+}
+
+#[tokio::test(start_paused = true)]
+async fn commit_waits_for_a_read_that_would_show_rows_twice_or_split_a_field_while_its_rows_come() {
+    for (has_keys, value, defers) in [(false, json!(1), true), (true, json!("a"), true), (true, json!(1), false)] {
+        let world = World::new(1, UPSERT, None);
+        let mut topic = Topic { has_keys, ..Topic::default() };
+        topic.change(0, Some(json!(0)), None);
+        world.commit_records(&topic.records).await;
+
+        let mut writer = world.open(&world.process()).await.unwrap();
+        for id in 0..10 {
+            topic.change(id, Some(value.clone()), Some(Part::Row(ID)));
+            append(&mut writer, topic.records.last().unwrap()).await.unwrap();
+            world.lake.clock.advance(Duration::from_secs(200));
+            assert_eq!(writer.defers_commit(), defers);
+        }
+        world.lake.clock.advance(Duration::from_secs(100));
+        assert!(!writer.defers_commit());
+    }
 }
 
 /// The columns and rows after these values of one key, each with its schema. A read has the second, unless that is `None`.
@@ -263,7 +299,7 @@ async fn column_has_its_new_type_after_a_read_with_values_with_nulls_or_without_
 }
 
 #[tokio::test(start_paused = true)]
-async fn replaced_column_stays_for_the_rows_of_another_connector() {
+async fn values_of_another_connector_move_to_the_column_of_a_read() {
     let world = World::new(1, UPSERT, None);
     let mut topic = Topic { has_keys: true, ..Topic::default() };
     let other = [("__debezium.context.connectorLogicalName", "other".to_owned())];
@@ -272,8 +308,8 @@ async fn replaced_column_stays_for_the_rows_of_another_connector() {
     topic.end(1);
     world.commit_records(&topic.records).await;
     world.commit_records(&[]).await;
-    assert_eq!(world.columns().await, "id: long, v: string, v_long: long");
-    assert_eq!(values(&world).await, [json!(1), json!(5), json!(2), json!("a")]);
+    assert_eq!(world.columns().await, "id: long, v: string");
+    assert_eq!(values(&world).await, [json!(1), json!("5"), json!(2), json!("a")]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -294,7 +330,7 @@ async fn new_key_is_no_difference_if_compaction_has_taken_all_rows_of_its_read()
 
         // A later change is still reported.
         write(&mut topic, 6, "boolean", json!(true));
-        follow(&world, &topic, &[], &Random::seeded(seed)).await;
+        assert!(world.commit_despite_stop(&topic.records).await.is_some(), "seed {seed}");
         assert!(world.progress().await.difference.is_some(), "seed {seed}");
     }
 }

@@ -57,43 +57,23 @@ async fn set_columns(world: &World, edit: impl FnOnce(&mut Vec<Field>)) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn json_value_that_had_a_column_keeps_one_in_each_rebuild() {
+async fn each_json_value_is_in_the_one_column_of_its_field_after_each_rebuild() {
     let values =
         [json!(7), json!(0.5), json!("n/a"), json!(true), json!([1]), json!(["a"]), json!({"a": 1}), json!({"a": "b"})];
     for seed in seeds(10) {
         let random = Random::seeded(seed);
         let pick = |count: usize| random.next_u64() as usize % count;
-        let mut world = World::new(seed, &[("partition.by", "none")], None);
+        let world = World::new(seed, &[("partition.by", "none")], None);
         let mut log = Vec::new();
         for _ in 0..3 {
             let run = log_of(vec![json!({"v": values[pick(values.len())]}); 1 + pick(14)]);
             log.extend(run.clone());
             world.commit_values(run).await;
-            let before = world.rows().await;
-
-            let declared = ["", "", "v long", "v string", "v.a long"][pick(5)];
-            world.topic.options = options(&[("partition.by", "none"), ("columns", declared)]);
             world.rebuild(&log).await;
-            for ((old, old_error), (new, new_error)) in before.iter().zip(world.rows().await) {
-                assert!(
-                    old_error.is_some() || (new_error.is_none() && new != json!({})),
-                    "seed {seed}: {old} {new_error:?}"
-                );
-            }
+            assert!(exact_rows(&world).await.iter().all(|row| !row["v"].is_null()), "seed {seed}");
+            assert!(!world.columns().await.contains('_'), "seed {seed}");
         }
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn rebuild_converts_older_numbers_and_later_ones_still_get_a_column() {
-    let world = World::new(1, &[("partition.by", "none")], None);
-    let log = log_of([vec![json!({"price": 1.5}); 20], vec![json!({"price": "n/a"}); 10]].concat());
-    world.commit_values(log.clone()).await;
-    world.rebuild(&log).await;
-    world.commit_values([r#"{"price":2.5}"#]).await;
-
-    let rows = exact_rows(&world).await;
-    assert_eq!([&rows[0], &rows[30]], [&json!({"price": "1.5"}), &json!({"price_double": 2.5})]);
 }
 
 #[tokio::test]
@@ -219,7 +199,7 @@ async fn update_without_a_key_is_reported() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn row_keeps_its_identity_when_its_keys_type_changes_or_the_table_differs() {
+async fn row_keeps_its_identity_when_its_keys_type_changes_or_the_table_stops() {
     let decimal =
         json!({"type": "bytes", "name": "org.apache.kafka.connect.data.Decimal", "parameters": {"scale": "2"}});
     let key = |kind: &Value, value: &Value| String::from_utf8(envelope(kind, value)).unwrap();
@@ -241,9 +221,11 @@ async fn row_keeps_its_identity_when_its_keys_type_changes_or_the_table_differs(
             ];
             for length in [1, 5] {
                 let world = World::new(1, UPSERT, None);
+                let mut has_stopped = false;
                 for records in log.chunks(length) {
-                    world.commit_records(records).await;
+                    has_stopped |= world.commit_despite_stop(records).await.is_some();
                 }
+                assert_eq!(has_stopped, !is_followed, "{kind}");
                 assert_eq!(difference(&world).await.is_empty(), is_followed, "{kind}");
                 assert_eq!(exact_rows(&world).await == [json!({"n": 10}), json!({"n": 3})], is_followed, "{kind}");
             }
@@ -259,7 +241,7 @@ async fn changed_key_in_avro_or_without_a_schema_is_reported() {
     for keys in [avro, [r#"{"id":1}"#, r#"{"id":"AQ=="}"#].map(str::to_owned)] {
         let world = world(SchemaType::Avro, &schemas).await;
         for (offset, key) in (0..).zip(&keys) {
-            world.commit_records(&[keyed(offset, key, Some(change(json!({"n": 1}))))]).await;
+            world.commit_despite_stop(&[keyed(offset, key, Some(change(json!({"n": 1}))))]).await;
             assert_eq!(difference(&world).await.contains("schema of the keys"), offset == 1);
         }
     }
@@ -272,7 +254,7 @@ async fn integer_key_after_a_text_key_is_reported_only_if_it_is_newer() {
         let mut integer = keyed(1, &key("int32", json!(2)), Some(json!({"n": 2})));
         integer.timestamp_ms += if is_newer { 1 } else { -1 };
         let world = World::new(1, UPSERT, None);
-        world.commit_records(&[keyed(0, &key("string", json!("1")), Some(json!({"n": 1}))), integer]).await;
+        world.commit_despite_stop(&[keyed(0, &key("string", json!("1")), Some(json!({"n": 1}))), integer]).await;
         assert_eq!(difference(&world).await.contains("schema of the keys"), is_newer);
     }
 }
@@ -282,7 +264,7 @@ async fn null_in_a_key_without_a_schema_has_no_type() {
     for (first, second, differs) in [("null", r#""a""#, false), ("1", r#""a""#, true)] {
         let world = World::new(1, &[], None);
         let event = |offset: i64, id: &str| keyed(offset, &format!(r#"{{"id":{id}}}"#), Some(change(json!({"n": 1}))));
-        world.commit_records(&[event(0, "null"), event(1, first), event(2, second)]).await;
+        world.commit_despite_stop(&[event(0, "null"), event(1, first), event(2, second)]).await;
         assert_eq!(difference(&world).await.contains("schema of the keys"), differs);
     }
 }
@@ -295,7 +277,7 @@ async fn compacted_topic_can_have_several_avro_records_as_keys() {
     let mut world = world(SchemaType::Avro, &schemas).await;
     world.topic.options = options(UPSERT);
     for (offset, key) in (0..).zip([framed(1, b"\x02"), framed(2, b"\x02"), framed(3, b"\x021")]) {
-        world.commit_records(&[record(0, offset, String::from_utf8(key).ok(), Some(framed(1, b"\x02")))]).await;
+        world.commit_despite_stop(&[record(0, offset, String::from_utf8(key).ok(), Some(framed(1, b"\x02")))]).await;
         assert_eq!(difference(&world).await.contains("schema of the keys"), offset == 2);
     }
 }
@@ -397,7 +379,7 @@ async fn time_beyond_its_type_is_readable_text() {
     };
     let world = World::new(1, &[], None);
     world.commit_values(cases.map(value)).await;
-    assert_eq!(exact_rows(&world).await, cases.map(|(.., text)| json!({"v_string": text})));
+    assert_eq!(exact_rows(&world).await, cases.map(|(.., text)| json!({"v": text})));
 }
 
 #[tokio::test(start_paused = true)]

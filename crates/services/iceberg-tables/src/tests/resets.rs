@@ -114,16 +114,19 @@ async fn rollback_to_before_a_rebuild_is_reported_and_stops_merges_until_it_is_a
 }
 
 #[tokio::test(start_paused = true)]
-async fn rebuild_follows_a_changed_type_in_json_but_no_stray_value() {
-    for (numbers, strings, kind) in [(1, 1, "long"), (30, 1, "long"), (30, 10, "string")] {
-        let world = World::new(1, &[], None);
-        let values = [vec!["1"; numbers], vec![r#""n/a""#; strings]].concat();
-        let log =
-            Vec::from_iter(values.iter().map(|it| format!(r#"{{"a": {{"n": {it} }}, "b": [{it}]}}"#).into_bytes()));
-        world.commit_values(log.clone()).await;
-        world.rebuild(&log).await;
-        assert_eq!(world.columns().await, format!("a: struct<n: {kind}>, b: list<{kind}>"));
-    }
+async fn declaration_and_a_rebuild_give_a_text_column_its_numbers_back() {
+    let mut world = World::new(1, &[], None);
+    let log = [r#"{"n":1}"#, r#"{"n":"n/a"}"#].map(Vec::from);
+    world.commit_values(log.clone()).await;
+    assert_eq!(world.columns().await, "n: string");
+
+    world.topic.options = super::options(&[("columns", "n long")]);
+    assert!(world.try_commit(&[]).await.unwrap_err().to_string().contains("`vltava tables rebuild events`"));
+    assert_eq!(loss(&world).await, None);
+    world.rebuild(&log).await;
+    assert_eq!(world.columns().await, "n: long");
+    let rows = Vec::from_iter(world.rows_of(&world.table().await.unwrap()).await.into_values());
+    assert_eq!((&rows[0]["n"], &rows[1]["_kafka"]["value"]), (&json!(1), &json!(r#"{"n":"n/a"}"#)));
 }
 
 #[tokio::test(start_paused = true)]

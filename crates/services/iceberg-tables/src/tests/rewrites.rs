@@ -1,4 +1,4 @@
-//! A field's numbers are in one column, and an Avro default reaches the older rows.
+//! A field's values are in one column, and an Avro default reaches the older rows.
 
 use formats::schema::SchemaType;
 use iceberg::{Change, Field, Kind, Schema};
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::formats::{encode, world};
 use super::migrations::envelope;
-use super::{TOPIC, World, append, record, seeds};
+use super::{TOPIC, World, append, options, record, records_of, seeds};
 use crate::maintenance::merge_and_trim;
 use crate::writer::Need;
 
@@ -35,7 +35,7 @@ async fn fraction_moves_the_whole_numbers_of_its_field_at_any_depth() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn numbers_that_no_type_holds_together_stay_apart_and_are_reported() {
+async fn numbers_that_no_type_holds_together_become_text() {
     let world = World::new(1, &[], None);
     world.commit_values([r#"{"n":9007199254740993}"#]).await;
     world.commit_values([r#"{"n":0.25}"#]).await;
@@ -43,8 +43,28 @@ async fn numbers_that_no_type_holds_together_stay_apart_and_are_reported() {
     assert_eq!(world.progress().await.difference, None);
 
     world.commit_values([r#"{"n":1e300}"#]).await;
-    assert_eq!(exact_rows(&world).await[2], json!({"n_double": 1e300}));
-    assert!(world.progress().await.difference.is_some_and(|cause| cause.contains("the columns n, n_double")));
+    assert_eq!(exact_rows(&world).await, ["9007199254740993.00", "0.25", "1e300"].map(|text| json!({"n": text})));
+    assert_eq!(world.progress().await.difference, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn declaration_moves_the_values_that_all_fit_its_type() {
+    let mut world = World::new(1, &[], None);
+    world.commit_values([r#"{"a":"1.50","b":7}"#]).await;
+    world.topic.options = options(&[("columns", "a decimal(4, 2), b string")]);
+    world.commit_records(&[]).await;
+    assert_eq!(world.columns().await, "a: decimal(4, 2), b: string");
+    assert_eq!(exact_rows(&world).await, [json!({"a": "1.50", "b": "7"})]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn map_and_bytes_within_a_value_become_json() {
+    let world = World::new(1, &[], None);
+    let map = json!({"type": "map", "keys": {"type": "string"}, "values": {"type": "bytes"}});
+    let values = [json!({"a": "/w==", "b": "YWI="}), json!({})];
+    world.commit_values(values.iter().map(|value| envelope(&map, value))).await;
+    world.commit_values([envelope(&json!({"type": "boolean"}), &json!(true))]).await;
+    assert_eq!(exact_rows(&world).await, [r#"{"a":"/w==","b":"YWI="}"#, "{}", "true"].map(|text| json!({"v": text})));
 }
 
 #[tokio::test(start_paused = true)]
@@ -203,8 +223,8 @@ async fn avro_default_reaches_no_tombstone_no_newer_record_and_no_other_type() {
     // Its rows do not name their types, so only a rebuild can tell them apart.
     let mixed = world(SchemaType::Avro, &schemas).await;
     let log = [1, 4, 2].map(value);
-    mixed.commit_values(log.clone()).await;
-    assert!(mixed.progress().await.difference.is_some_and(|cause| cause.contains("`vltava tables rebuild events`")));
+    let stop = mixed.try_commit(&records_of(&log)).await.unwrap_err().to_string();
+    assert!(stop.contains("`vltava tables rebuild events`"), "{stop}");
     mixed.rebuild(&log).await;
     assert_eq!(exact_rows(&mixed).await, [json!({"id": 1, "c": 9}), json!({"id": 4}), json!({"id": 2, "c": 9})]);
     assert_eq!(mixed.progress().await.difference, None);

@@ -1,5 +1,6 @@
 //! Avro's schema resolution for added fields: a record that lacks a field of a newer schema has the field's default.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use formats::wire::Guid;
@@ -16,6 +17,21 @@ pub(crate) fn same_field(older: &Shape, newer: &Shape) -> bool {
 /// Whether one of its fields, at any depth, has a default other than null.
 pub(crate) fn has_defaults(shape: &Shape) -> bool {
     shape.children.iter().any(|member| default_of(member).is_some() || has_defaults(member))
+}
+
+/// The name of a field at any depth that has another default in `newer`, and that has or had one of these `names`.
+pub(crate) fn changed_default<'a>(older: &Shape, newer: &'a Shape, names: &BTreeSet<String>) -> Option<&'a str> {
+    newer.children.iter().enumerate().find_map(|(index, member)| {
+        let earlier = match newer.kind {
+            Some(Kind::Struct) => older.children.iter().find(|earlier| same_field(earlier, member))?,
+            _ => older.children.get(index)?,
+        };
+        let is_named = member.aliases.iter().chain([&member.name]).any(|name| names.contains(name));
+        if is_named && earlier.default != member.default {
+            return Some(member.name.as_str());
+        }
+        changed_default(earlier, member, names)
+    })
 }
 
 /// The default of an Avro field, unless that is null.
@@ -111,6 +127,12 @@ impl Additions {
             }
         }
         (!defaults.is_empty() || !within.is_empty()).then(|| Additions { shape: Arc::new(shape), defaults, within })
+    }
+
+    /// The names of the added fields, at any depth.
+    pub(crate) fn names(&self) -> Vec<String> {
+        let added = self.shape.children.iter().rev().take(self.defaults.len()).map(|member| member.name.clone());
+        added.chain(self.within.iter().flat_map(|(_, inner)| inner.names())).collect()
     }
 
     /// Turns a value of the older schema into one of `shape`.

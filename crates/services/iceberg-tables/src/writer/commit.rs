@@ -66,16 +66,11 @@ impl Writer {
         }
 
         // A rebuild fills the table again from the log. It ends for a partition when the next offset, `position.0`,
-        // reaches the one at which the log ended when it began. `former_types` are the types from before the rebuild.
-        // Once that is over, only those that the fields no longer have are kept.
+        // reaches the one at which the log ended when it began.
         let positions = &self.progress.positions;
         self.progress
             .rebuilt_below
             .retain(|partition, below| positions.get(*partition as usize).is_some_and(|position| position.0 < *below));
-        if let Some(target) = self.target.as_mut().filter(|_| self.progress.rebuilt_below.is_empty()) {
-            target.rows.former_types.keep_lost(target.rows.schema.root());
-            self.progress.former_types = target.rows.former_types.clone();
-        }
 
         // A doubt is a reason why the table may have rows of deleted keys, such as a tombstone that expired unread.
         // `log_keys` is the result of a scan of the log for the keys that still exist. If this commit applies one, only
@@ -120,6 +115,10 @@ impl Writer {
         if let Some(report) = self.progress.last_read.as_ref().filter(|_| has_ended_read) {
             tracing::info!(topic = self.topic.name, result = %serde_json::json!(report), "applied a new read of the source");
         }
+        self.progress.split_columns =
+            stored.as_ref().map(|progress| progress.split_columns.clone()).unwrap_or_default();
+        self.progress.may_differ = stored.as_ref().is_some_and(|progress| progress.may_differ);
+        self.stop_cause = None;
         self.progress.difference = stored.and_then(|progress| progress.difference);
 
         // `check` compares the table with `committed` from now on. `state` is what the process keeps about the table
@@ -217,7 +216,7 @@ impl Writer {
             false => (Change { added: target.pending.clone(), ..Change::default() }, Findings::default()),
         };
         if rewrites && self.progress.predates_reset() {
-            rewrite.give_up(target, &splits, &self.topic.name);
+            rewrite.give_up(&splits);
         } else if rewrites {
             rewrite.begun_ms.get_or_insert(self.lake.clock.now_ms());
             rewrite.apply(target, &splits, &live, &mut change, &self.topic.name).await?;
@@ -225,7 +224,12 @@ impl Writer {
         }
 
         let mut progress = self.progress.clone();
-        progress.difference = progress.difference.take().or_else(|| rewrite.difference.clone());
+        let unjoined = rewrite.report(target, &splits, &mut progress, &self.topic.name);
+        if let Some(cause) = self.stop_cause.clone().or(unjoined)
+            && !self.committed.may_differ
+        {
+            return Err(self.stop_before_commit(&table, cause).await?);
+        }
         progress.has_moved_keys |= findings.has_moved_keys;
         let old_schema = table.metadata.schema()?;
         let schema = rewrite.schema.as_ref().unwrap_or(&target.rows.schema);

@@ -337,7 +337,7 @@ impl Writer {
         if !keeps_rows && !is_key_of_read && super::reads::part_of(record).is_none() {
             let cause =
                 "the schema of the keys has changed, so later records may not replace or delete the earlier rows";
-            self.differ(format!("{cause}; {CHANGED_KEYS_REMEDY}"));
+            self.stop_or_differ(format!("{cause}; {CHANGED_KEYS_REMEDY}"));
         }
         Ok(())
     }

@@ -27,6 +27,7 @@ mod order;
 mod reads;
 mod reconcile;
 mod rewrite;
+mod stop;
 mod tally;
 mod unchanged;
 mod unproven;
@@ -52,6 +53,7 @@ pub(crate) use self::key_types::KeyTypes;
 use self::new_files::NewFiles;
 pub(crate) use self::reads::{Read, ReadReport, end_of};
 pub(crate) use self::reconcile::{LogKeys, LogScan};
+pub(crate) use self::stop::Stop;
 use self::unproven::Doubt;
 pub(crate) use self::unproven::{UNPROVEN, Unproven};
 use self::upserts::Upserts;
@@ -125,6 +127,10 @@ pub(crate) struct Writer {
     log_keys: Option<LogKeys>,
     /// The record that is being appended has made the table differ.
     has_differed: bool,
+    /// Why the uncommitted rows must not be committed without an operator's consent.
+    stop_cause: Option<String>,
+    /// When the last row of a read was appended.
+    last_read_row_ms: i64,
 }
 
 /// An existing table, and the data that is not yet committed to it.
@@ -156,7 +162,7 @@ struct Target {
     additions: VecDeque<(Arc<Shape>, Option<Arc<Additions>>)>,
     /// The defaults that the next commit gives the earlier rows.
     fills: Vec<Fill>,
-    /// The ids of the number columns of each field that could not be joined. Each writer tries that once.
+    /// The ids of the columns of each field that could not be joined. Each writer tries that once.
     kept_splits: Vec<Vec<i32>>,
 }
 
@@ -208,6 +214,8 @@ impl Writer {
             recent_gaps: BTreeSet::new(),
             log_keys: None,
             has_differed: false,
+            stop_cause: None,
+            last_read_row_ms: 0,
         };
 
         writer.observe(topic);
@@ -523,9 +531,7 @@ impl Target {
         rows.renames = committed.renames.clone();
         // The rows of a table that was created in advance are from no event.
         rows.is_blank |= committed.commit.is_empty();
-        // Change events are rows of a database, so a value of another type is no stray value.
         rows.has_valid_types = mode.has_change_events();
-        rows.former_types = committed.former_types.clone();
         // If another engine has swapped the names of columns, they stay linked to their fields.
         rows.keep_fields(table);
         // `has_lineages` is true once the table has followed column ids.

@@ -20,8 +20,8 @@ use crate::values::debezium;
 
 /// The header with the number of partitions to which Connect has written a record, if there are several.
 const PARTITIONS_HEADER: &str = "__vltava.broadcast.partitions";
-/// Rows without a key replace none before the read's end. So their commit waits for that, up to this time.
-const MAX_DEFERRAL_MS: i64 = 300_000;
+/// A commit that waits for the end of a read gives up after this time without a row of it.
+const READ_IDLE_TIMEOUT_MS: i64 = 300_000;
 const MAX_SIGNAL_BYTES: usize = 1024;
 
 /// A read that has not been applied yet.
@@ -129,7 +129,8 @@ impl Progress {
         // `predates_reset` is a rollback to before a rebuild, whose lost columns a read does not restore.
         let has_all_rows = replaces_rows && !may_have_old_values;
         if has_all_rows && !read.is_spoiled && !has_foreign_rows && !has_lost_rows && !self.predates_reset() {
-            self.difference = None;
+            // An operator's consent lasts only until the repair.
+            self.may_differ &= self.difference.take().is_none();
         } else if !replaces_rows && counts.stale > 0 {
             let remedy = snapshot_remedy(read.snapshot.as_deref().unwrap_or("CONNECTOR TABLE"));
             self.difference.get_or_insert(format!(
@@ -169,11 +170,12 @@ impl Writer {
         self.progress.read.as_ref().is_some_and(Read::has_ended)
     }
 
-    /// Whether the commit should wait for the end of a read. In a table without a key, an earlier commit would show
-    /// readers the old and the new rows together.
+    /// Whether the commit should wait for the end of a read. An earlier one would show readers the old and the new rows
+    /// of a table without a key together, or a field's values in two columns.
     pub(crate) fn defers_commit(&self) -> bool {
-        let is_young = |read: &Read| self.lake.clock.now_ms() - read.began_ms < MAX_DEFERRAL_MS;
-        self.progress.read.as_ref().is_some_and(|read| read.has_keyless_rows && is_young(read))
+        let (Some(read), Some(target)) = (&self.progress.read, &self.target) else { return false };
+        let idle_ms = self.lake.clock.now_ms() - read.began_ms.max(self.last_read_row_ms);
+        idle_ms < READ_IDLE_TIMEOUT_MS && (read.has_keyless_rows || !target.splits().is_empty())
     }
 
     /// Opens the read with this id, unless it is open or over. A table in the mode `Append` keeps every record, and
@@ -272,6 +274,7 @@ impl Writer {
 
         if part == Some(Part::Row(read.id)) && is_row {
             read.rows += 1;
+            self.last_read_row_ms = self.lake.clock.now_ms();
             read.has_keyless_rows |= record.key.is_none();
         } else if let Some(key) = &record.key {
             // The key has changed during the read, so a difference from its old row does not count as a correction.

@@ -154,8 +154,7 @@ impl Writer {
         let offset = record.offset;
         self.progress.newest_placeholder_ms = self.progress.newest_placeholder_ms.max(Some(record.timestamp_ms));
         if self.progress.compacted_below.get(&partition).is_some_and(|below| offset < *below) {
-            // `differ` records that the table differs from its source, with this cause.
-            self.differ(format!(
+            self.stop_or_differ(format!(
                 "compaction may have removed events before they were read, so a large value that offset {offset} of \
                  partition {partition} leaves unchanged may be outdated; {OUTDATED_VALUES_REMEDY}"
             ));

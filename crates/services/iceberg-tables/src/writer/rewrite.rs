@@ -1,8 +1,8 @@
 //! Rewrites data files as part of a commit, for the two changes of columns that Iceberg cannot make in the schema
-//! alone: a [`Join`] of number columns, and a [`Fill`] with a default.
+//! alone: a [`Join`] of a field's columns, and a [`Fill`] with a default.
 //!
-//! The new files and the new schema are in one snapshot, so no reader sees a field's numbers in two columns. Like a merge,
-//! the rewrite leaves out the deleted rows.
+//! The new files and the new schema are in one snapshot, so no reader sees a field's values in two columns. Like a
+//! merge, the rewrite leaves out the deleted rows.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,6 +11,7 @@ use iceberg::{Batch, Change, Column, Content, DataFile, Field, Files, Kind, Live
 
 use super::Target;
 use super::versions::lacks_default;
+use crate::progress::Progress;
 use crate::repair::rebuild_remedy;
 use crate::rows::{Fill, Join, Split};
 
@@ -24,8 +25,8 @@ pub(super) struct Rewrite {
     pub(super) schema: Option<Schema>,
     /// The ids of the columns of each split that the last attempt could not join.
     pub(super) kept_splits: Vec<Vec<i32>>,
-    /// Why the table may give wrong results after the last attempt.
-    pub(super) difference: Option<String>,
+    /// The last attempt has left all files as they are.
+    has_given_up: bool,
     /// When the first file was begun.
     pub(super) begun_ms: Option<i64>,
     /// By the path of the original and its number of deleted rows. `None` if the original stays.
@@ -53,10 +54,14 @@ struct Inputs<'a> {
 }
 
 impl Target {
-    /// The fields whose numbers are in several columns, unless joining those has failed before.
+    /// The fields that have several columns, unless joining those has failed before. A field within another one is left
+    /// to that one's join, or to the next commit.
     pub(super) fn splits(&self) -> Vec<Split> {
         let mut splits = self.rows.splits();
         splits.retain(|split| !self.kept_splits.contains(&split.ids()));
+        let enclosed = splits.iter().filter(|split| splits.iter().any(|other| other.encloses(split)));
+        let enclosed = Vec::from_iter(enclosed.map(Split::ids));
+        splits.retain(|split| !enclosed.contains(&split.ids()));
         splits
     }
 }
@@ -74,10 +79,11 @@ impl Rewrite {
     ) -> iceberg::Result<()> {
         let inputs = Inputs::new(target, live, change);
         self.kept_splits.clear();
+        self.has_given_up = false;
         let replaced = match self.rewrite(target, splits, &inputs, topic).await {
             Err(iceberg::Error::Invalid(cause)) => {
                 tracing::warn!(topic, cause, "cannot rewrite the files of a table");
-                self.give_up(target, splits, topic);
+                self.give_up(splits);
                 return Ok(());
             }
             outcome => outcome?,
@@ -98,29 +104,48 @@ impl Rewrite {
         }
         change.added.retain(|file| !old_paths.contains(file.referenced_file.as_ref().unwrap_or(&file.path)));
         change.added.extend(new_files);
-        self.difference = self.split_difference(target, splits, topic);
         Ok(())
     }
 
     /// Leaves the columns as they are.
-    pub(super) fn give_up(&mut self, target: &Target, splits: &[Split], topic: &str) {
+    pub(super) fn give_up(&mut self, splits: &[Split]) {
         self.schema = None;
         self.finished.clear();
         self.kept_splits = splits.iter().map(Split::ids).collect();
-        let unfilled = target.fills.first().map(|fill| lacks_default(&fill.column.name, topic));
-        self.difference = unfilled.or_else(|| self.split_difference(target, splits, topic));
+        self.has_given_up = true;
     }
 
-    /// Reports a split only in the commit that makes it, so that `resume` can accept it for good.
-    fn split_difference(&self, target: &Target, splits: &[Split], topic: &str) -> Option<String> {
-        let is_new = |split: &&Split| split.columns.iter().any(|column| column.id > target.last_column_id);
-        let split = splits.iter().filter(is_new).find(|split| self.kept_splits.contains(&split.ids()))?;
-        let names = Vec::from_iter(split.columns.iter().map(|column| column.name.as_str())).join(", ");
-        Some(format!(
-            "the numbers of one field are in the columns {names}, because no column can take them all unchanged; declare \
-             a type that can, such as string, in `vltava.table.columns`, and then {}",
-            rebuild_remedy(topic)
-        ))
+    /// Stores what the last attempt could not do as a difference in `progress`. Returns its cause if this commit is the
+    /// one that would make the table wrong.
+    pub(super) fn report(
+        &self,
+        target: &Target,
+        splits: &[Split],
+        progress: &mut Progress,
+        topic: &str,
+    ) -> Option<String> {
+        let unfilled = target.fills.first().filter(|_| self.has_given_up);
+        let mut new_cause = unfilled.map(|fill| lacks_default(&fill.column.name, topic));
+        progress.difference = progress.difference.take().or_else(|| new_cause.clone());
+
+        for split in splits.iter().filter(|split| self.kept_splits.contains(&split.ids())) {
+            // Each split is reported once, so that `resume` can accept it for good.
+            if split.ids().iter().all(|id| progress.split_columns.contains(id)) {
+                continue;
+            }
+            progress.split_columns.extend(split.ids());
+            let names = Vec::from_iter(split.columns.iter().map(|column| column.name.as_str())).join(", ");
+            let cause = format!(
+                "the values of one field are in the columns {names}, which cannot be joined; declare the field's type \
+                 in `vltava.table.columns` unless you have, and then {}",
+                rebuild_remedy(topic)
+            );
+            if split.columns.iter().any(|column| column.id > target.last_column_id) {
+                new_cause.get_or_insert_with(|| cause.clone());
+            }
+            progress.difference.get_or_insert(cause);
+        }
+        new_cause
     }
 
     /// Returns the new files, each with the index of the input that it replaces.
@@ -139,8 +164,8 @@ impl Rewrite {
         let mut joins = Vec::new();
         let mut last_id = target.rows.last_id;
         for split in splits {
-            match inputs.kind_for(split).await? {
-                Some(kind) => joins.push(split.join(kind, &mut last_id)),
+            match inputs.column_for(split).await? {
+                Some(column) => joins.push(split.join(column, &mut last_id)),
                 None => self.kept_splits.push(split.ids()),
             }
         }
@@ -184,7 +209,7 @@ impl<'a> Inputs<'a> {
             new_deletes: deletes.get(&file.path).copied().cloned(),
         };
 
-        // The new files come first, because they are the likeliest to have a number that rules out a type.
+        // The new files come first, because they are the likeliest to have a value that rules out a type.
         let added = change.added.iter().filter(|file| file.content == Content::Data).map(|file| input(file, None));
         let kept = live.data.iter().filter(|data| !removed.contains(data.file.path.as_str()));
         let all = added.chain(kept.map(|data| input(&data.file, Some(data)))).collect();
@@ -213,15 +238,41 @@ impl<'a> Inputs<'a> {
         Ok(positions)
     }
 
-    /// The first type that holds each number of a split unchanged.
-    async fn kind_for(&self, split: &Split) -> iceberg::Result<Option<Kind>> {
-        for kind in split.candidates() {
-            if self.holds(split, kind).await? {
+    /// The best column that holds each value of a split.
+    async fn column_for(&self, split: &Split) -> iceberg::Result<Option<Field>> {
+        let column = match &split.pinned[..] {
+            [] if self.needs_only_first(split).await? => return Ok(Some(split.columns[0].clone())),
+            [] => match self.number_type_for(split).await? {
+                Some(kind) => return Ok(Some(split.column_of(kind))),
+                None => split.text_column(),
+            },
+            [pinned] => pinned.clone(),
+            _ => return Ok(None),
+        };
+        Ok(self.holds(split, column.clone()).await?.then_some(column))
+    }
+
+    /// Whether the further columns are left over from rows that have been replaced or deleted. Their types then say
+    /// nothing about the field.
+    async fn needs_only_first(&self, split: &Split) -> iceberg::Result<bool> {
+        if split.columns.iter().any(|column| column.id > self.last_committed_id) {
+            return Ok(false);
+        }
+        let join = self.trial(split, split.columns[0].clone());
+        let with_committed = true;
+        self.accepts(split, with_committed, &mut |batch, schema| !join.moves_values(batch, schema)).await
+    }
+
+    /// The first number type that holds each value of a split unchanged.
+    async fn number_type_for(&self, split: &Split) -> iceberg::Result<Option<Kind>> {
+        let candidates = split.number_types();
+        if candidates.is_empty() {
+            return Ok(None);
+        }
+        for kind in candidates {
+            if self.holds(split, split.column_of(kind)).await? {
                 return Ok(Some(kind));
             }
-        }
-        if !split.may_be_decimal() {
-            return Ok(None);
         }
 
         let mut scale = 0;
@@ -231,15 +282,18 @@ impl<'a> Inputs<'a> {
         let with_committed = true;
         let has_scale = self.accepts(split, with_committed, &mut measure).await?;
         let kind = Kind::Decimal { precision: Kind::MAX_PRECISION, scale };
-        Ok((has_scale && self.holds(split, kind).await?).then_some(kind))
+        Ok((has_scale && self.holds(split, split.column_of(kind)).await?).then_some(kind))
     }
 
-    async fn holds(&self, split: &Split, kind: Kind) -> iceberg::Result<bool> {
-        // These ids are never stored.
-        let mut last_id = self.schema.root().last_id();
-        let join = split.join(kind, &mut last_id);
+    async fn holds(&self, split: &Split, column: Field) -> iceberg::Result<bool> {
+        let join = self.trial(split, column);
         let with_committed = self.is_committed(join.moved());
         self.accepts(split, with_committed, &mut |batch, schema| join.apply(batch, schema).is_some()).await
+    }
+
+    /// A join whose new ids are never stored.
+    fn trial<'s>(&self, split: &'s Split, column: Field) -> Join<'s> {
+        split.join(column, &mut self.schema.root().last_id())
     }
 
     /// Whether `test` accepts all live rows, which it gets with only the columns of a split.
@@ -303,7 +357,7 @@ impl<'a> Inputs<'a> {
                 fill.apply(&mut batch, &from);
             }
             let batch = join_columns(batch, &from, &joins, &to)
-                .ok_or_else(|| iceberg::Error::Invalid(format!("a number in {} fits no joined column", file.path)))?;
+                .ok_or_else(|| iceberg::Error::Invalid(format!("a value in {} fits no joined column", file.path)))?;
             group.extend(&batch, |_| true);
             if group.bytes() >= GROUP_BYTES {
                 writer.write(std::mem::replace(&mut group, Batch::of(&to))).await?;

@@ -4,7 +4,7 @@
 //! has get them in a commit of their own. Change events get none: a database's default, such as `now()`, is not in their
 //! schema.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use formats::wire::{Guid, SchemaId};
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{Need, Writer};
 use crate::repair::rebuild_remedy;
 use crate::rows::Full;
-use crate::values::defaults::{Additions, has_defaults};
+use crate::values::defaults::{Additions, changed_default, has_defaults};
 use crate::values::{MAX_CACHED_SHAPES, Shape, Value};
 
 /// Each snapshot stores all types. Further ones get no defaults.
@@ -27,6 +27,9 @@ pub(crate) struct Versions {
     /// The table also has rows of no such type.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_other_rows: bool,
+    /// The names of the fields whose defaults rows have got in place of values.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    defaulted: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +46,7 @@ impl Versions {
 
     /// The state after a `rebuild` or an `empty`. `last` is the type and the schema of the topic's last record.
     pub(crate) fn without_rows(&self, last: Option<(String, SchemaId)>) -> Versions {
-        let mut versions = Versions { newest: self.newest.clone(), has_other_rows: false };
+        let mut versions = Versions { newest: self.newest.clone(), ..Versions::default() };
         if let Some((name, id)) = last
             && versions.is_newer(&name, id, || false)
         {
@@ -120,6 +123,7 @@ impl Writer {
                 self.follow_version(name, id, shape, &newest.unwrap_or_default())?;
             } else {
                 additions = newest.and_then(|newest| Additions::between(shape, &newest)).map(Arc::new);
+                self.progress.versions.defaulted.extend(additions.iter().flat_map(|additions| additions.names()));
             }
         } else {
             self.progress.versions.note_other_row();
@@ -160,9 +164,15 @@ impl Writer {
         let (fills, others): (Vec<_>, Vec<_>) =
             fills.into_iter().partition(|fill| is_uniform && fill.column.id > last_id);
         let needs_commit = !fills.is_empty();
+        let changed = changed_default(previous, shape, &versions.defaulted);
+        versions.defaulted.extend(fills.iter().map(|fill| fill.name.clone()));
         target.fills.extend(fills);
         if let Some(fill) = others.first() {
-            self.differ(lacks_default(&fill.column.name, &self.topic.name));
+            self.stop_or_differ(lacks_default(&fill.column.name, &self.topic.name));
+        }
+        if let Some(field) = changed {
+            let remedy = rebuild_remedy(&self.topic.name);
+            self.stop_or_differ(format!("its earlier rows have a former default of the field {field}; {remedy}"));
         }
         if needs_commit { Err(Need::Commit) } else { Ok(()) }
     }
