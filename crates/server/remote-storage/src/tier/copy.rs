@@ -4,6 +4,7 @@
 //! The *chain* is the remote part of the log, and the *catalog* lists all segments in the store. A *draft* describes a
 //! segment before its upload. Where segments overlap, the higher *generation* wins, and a plain copy has generation 0.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -80,7 +81,7 @@ impl Leader<'_> {
             _ => Box::new(self.draft(&chain, &local, start, next < tiered_end).await?),
         };
 
-        let copied = self.upload_local(&draft).await;
+        let copied = self.upload_local(&draft, local_start..tiered_end).await;
         self.remote.stats.copies.count(&copied);
         match copied {
             // A repair of an earlier segment must not move `copied_end` back.
@@ -185,8 +186,14 @@ impl Leader<'_> {
         Ok(draft)
     }
 
-    async fn upload_local(&self, draft: &Draft) -> Result<(), RemoteError> {
+    /// `tiered` are the local offsets that the store had when the draft was chosen.
+    async fn upload_local(&self, draft: &Draft, tiered: Range<Offset>) -> Result<(), RemoteError> {
         let mut upload = self.begin_upload(draft).await?;
+        // A new leader may only now have learnt of its predecessor's last copy. A second copy could take that one's
+        // place after a replica has compared it, and has deleted records that this log lacks.
+        if self.chain()?.covered_from(tiered.start) > tiered.end {
+            return Err(RemoteError::Outdated);
+        }
         let mut offset = draft.segment.start;
         while offset < draft.segment.end {
             let (batches, next_offset) = read_local(self.remote, self.partition, offset..draft.segment.end).await?;

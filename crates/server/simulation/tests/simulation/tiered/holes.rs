@@ -169,6 +169,8 @@ impl Run {
 
     fn check_uploads(&mut self) {
         self.auditor.check(&self.world);
+        let local = BROKERS.map(|broker| base_offsets(&bytes(&self.world, broker)));
+        self.world.note(format!("the disks have {local:?}, and the store lacks {:?}", remote_gaps(&self.world)));
         if self.uploads_holes {
             return;
         }
@@ -211,6 +213,11 @@ fn run(seed: u64) {
 #[test]
 fn bucket_gets_every_acknowledged_record_despite_holes() {
     types::test_size::seeds(0..12).for_each(run);
+}
+
+#[test]
+fn leader_with_an_outdated_catalog_does_not_copy_a_segment_again() {
+    run(9976669968085);
 }
 
 #[test]
