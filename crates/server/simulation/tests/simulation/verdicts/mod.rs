@@ -20,6 +20,7 @@ use tokio::task::spawn_local;
 use types::NodeId;
 use types::test_size::is_short;
 use vltava_client::{ConfigChange, ConfigResource, Execution, NewTopic, TopicPartition};
+use wire::fitness::Cause;
 
 use self::observers::{Observers, TOPIC, Verdict};
 use super::history::violated;
@@ -87,6 +88,7 @@ struct Run {
     random: Random,
     /// The times at which nodes were stopped as safe while all requests succeeded.
     safe_stops: Vec<(Duration, NodeId)>,
+    has_stalled_publisher: bool,
 }
 
 impl Run {
@@ -135,7 +137,10 @@ impl Run {
         let broker = self.any_of(&self.world.shape.brokers);
         let admin = self.observers.admin();
         match step {
-            Step::Fault(deed) => self.world.inject(self.random.next_u64(), deed(ms)),
+            Step::Fault(deed) => {
+                self.has_stalled_publisher |= matches!(deed(ms), Deed::StallPublisher { .. });
+                self.world.inject(self.random.next_u64(), deed(ms));
+            }
             Step::CutOffClients => {
                 self.world.note(format!("the clients lose broker {broker}"));
                 for host in self.clients.hosts().into_values() {
@@ -160,10 +165,18 @@ impl Run {
         }
     }
 
+    /// A stalled publisher has no effect until the metadata changes, as it does in a stop. Until its node has noticed,
+    /// no check can see it, so it counts as a fault that follows the stop.
+    fn has_hidden_fault(&self) -> bool {
+        let mut problems = self.world.nodes().flat_map(|node| node.fitness.problems());
+        self.has_stalled_publisher && !problems.any(|problem| problem.cause == Cause::StaleMetadata)
+    }
+
     async fn stop_what_is_safe(&mut self) {
         let mut nodes: Vec<NodeId> = self.world.shape.nodes().collect();
         nodes.sort_by_cached_key(|_| self.random.next_u64());
         for id in nodes.into_iter().take(3) {
+            let has_hidden_fault = self.has_hidden_fault();
             let is_safe = self.finish(self.observers.clone().passes_safe_to_stop(id)).await;
             if !is_safe || self.world.machine(id).node().is_none() {
                 continue;
@@ -171,7 +184,7 @@ impl Run {
 
             self.world.note(format!("node {id} is safe to stop"));
             let now = self.now();
-            if self.observers.failing(now.saturating_sub(2 * observers::PAUSE), now).is_empty() {
+            if !has_hidden_fault && self.observers.failing(now.saturating_sub(2 * observers::PAUSE), now).is_empty() {
                 self.safe_stops.push((now, id));
             }
             self.world.machine(id).terminate();
@@ -266,7 +279,8 @@ fn play_steps(
     let (clients, _entered) = Clients::enter(seed, &world.network, &world.executor, &world.clock);
     let servers: Vec<String> = shape.brokers.iter().map(|id| format!("node-{id}:{BROKER_PORT}")).collect();
     let observers = Observers::new(servers.join(","), world.clock.clone());
-    let mut run = Run { world, clients, observers, random: Random::seeded(seed ^ 0x4ea1), safe_stops: Vec::new() };
+    let random = Random::seeded(seed ^ 0x4ea1);
+    let mut run = Run { world, clients, observers, random, safe_stops: Vec::new(), has_stalled_publisher: false };
 
     // The nodes poll tokio's channels inside this future, which must not make them yield to tokio's scheduler.
     let unrecovered = runtime.block_on(tokio::task::unconstrained(async {
