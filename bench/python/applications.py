@@ -1,4 +1,4 @@
-"""The two applications of the benchmark in each library. All have their default settings, so at-least-once.
+"""The two applications of the benchmark in each library. All are at-least-once, and otherwise have their defaults.
 
     applications.py LIBRARY WORKLOAD SERVERS NAME
 
@@ -28,7 +28,7 @@ def add(total: Row, order: Row) -> Row:
 def run_vltava(workload: str, servers: str, name: str, expressions: bool) -> None:
     from vltava_streams import App, agg, col, fields, tumbling
 
-    app = App(name, servers, state_dir="state")
+    app = App(name, servers, exactly_once=False, state_dir="state")
     orders = app.stream(f"{name}-in")
     if workload == "window":
         windows = orders.group_by_key().windowed_by(tumbling(WINDOW_MS / 1000, grace=0))

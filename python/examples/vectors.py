@@ -93,7 +93,8 @@ class Topologies:
     """`f` is `FUNCTIONS` or `EXPRESSIONS`. Each family maps a name to the function that builds its result."""
 
     def __init__(self, f: SimpleNamespace) -> None:
-        self.app, self.f = App("app"), f
+        # Kafka Streams skips a record whose key is null where an operator needs one.
+        self.app, self.f = App("app", on_error=lambda error: "skip" if "has a null key" in str(error) else "fail"), f
 
     def stream(self, topic: str = "left") -> vs.Stream[str, str]:
         return self.app.stream(topic, value=str)

@@ -36,8 +36,8 @@ enum Kind {
     Long(Arc<AtomicBool>),
     Double,
     Json(OtherTypes, Numbers),
-    /// JSON for an output topic, which warns once that it puts quotes around text.
-    Quoting(Arc<AtomicBool>),
+    /// JSON for mapped values of a text stream. It rejects text, which may or may not be meant to get quotes.
+    JsonExceptText,
     Window(Arc<dyn Codec<Windowed<Value>>>),
     /// Writes the first [part](Value::part).
     First(Arc<PyCodec>),
@@ -85,7 +85,7 @@ impl PyCodec {
             "exact-json" => Kind::Json(OtherTypes::Convert, Numbers::Exact),
             "stored-exact-json" => Kind::Json(OtherTypes::Tag, Numbers::Exact),
             "strict-json" => Kind::Json(OtherTypes::Reject, Numbers::Exact),
-            "quoting-json" => Kind::Quoting(Arc::default()),
+            "json-except-text" => Kind::JsonExceptText,
             _ => return Err(PyValueError::new_err(format!("unknown codec {name}"))),
         }))
     }
@@ -211,16 +211,16 @@ impl Codec<Value> for PyCodec {
             (Kind::Json(types, numbers), _) => {
                 write_json(*types, *numbers, field, value, out).map_err(CodecError::Invalid)?;
             }
-            (Kind::Quoting(has_warned), _) => {
-                if value.as_text().is_some() && !has_warned.load(Relaxed) && !has_warned.swap(true, Relaxed) {
-                    tracing::warn!(
-                        "text is written to {} as JSON, in quotes; pass value=str to to(), or keep_text=True to App, \
-                         to write it plain, or value=Json() to keep the quotes",
-                        field.topic
-                    );
-                }
-                Writer::default().write(value, out, 0).map_err(CodecError::Invalid)?;
+            (Kind::JsonExceptText, _) if value.as_text().is_some() => {
+                let problem = format!(
+                    "text would be written to {} as JSON, in quotes; pass value=str to to(), or keep_text=True to App, \
+                     to write it plain, or value=Json() to keep the quotes",
+                    field.topic
+                );
+                // The program is at fault, so `on_error` must not skip every record.
+                return Err(CodecError::Unavailable(problem.into()));
             }
+            (Kind::JsonExceptText, _) => Writer::default().write(value, out, 0).map_err(CodecError::Invalid)?,
             (Kind::Window(codec), Value::Window(window)) => codec.encode(field, window, out)?,
             (Kind::Window(_), _) => return Err(mismatch(field, value, "Windowed")),
             (Kind::First(codec), _) => codec.encode(field, value.part(0), out)?,
@@ -261,7 +261,7 @@ impl Codec<Value> for PyCodec {
             Kind::Json(_, numbers) => {
                 target.read_json_as(bytes, *numbers).map_err(|error| undecodable(field, bytes, "JSON", &error))?;
             }
-            Kind::Quoting(_) => target.read_json_as(bytes, Numbers::Printed).map_err(CodecError::Invalid)?,
+            Kind::JsonExceptText => target.read_json_as(bytes, Numbers::Printed).map_err(CodecError::Invalid)?,
             Kind::Window(codec) => *target = Value::Window(Arc::new(codec.decode(field, bytes)?)),
             Kind::First(codec) => codec.decode_into(field, bytes, target)?,
             Kind::Other(codec) => codec.decode_into(field, bytes, target)?,
@@ -288,7 +288,7 @@ impl Codec<Value> for PyCodec {
             Kind::Bytes => "Raw".to_owned(),
             Kind::Long(_) => "I64".to_owned(),
             Kind::Double => "F64".to_owned(),
-            Kind::Json(..) | Kind::Quoting(_) => "Json".to_owned(),
+            Kind::Json(..) | Kind::JsonExceptText => "Json".to_owned(),
             Kind::Window(codec) => codec.format_name(),
             Kind::First(codec) => codec.format_name(),
             Kind::Other(codec) => codec.format_name(),

@@ -46,7 +46,7 @@ fn find<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a 
 fn exception<'py>(py: Python<'py>, error: &(dyn Error + 'static)) -> PyResult<Bound<'py, PyAny>> {
     let kind = match (find::<TopologyError>(error), find(error), find(error)) {
         (Some(_), ..) => "topology",
-        (_, Some(QueryError::NotAvailable(_)), _) => "store",
+        (_, Some(QueryError::NotAvailable(_) | QueryError::NotLocal { .. }), _) => "store",
         (.., Some(CodecError::Unavailable(_))) => "serde",
         _ if matches!(error.downcast_ref(), Some(StreamsError::Locked(_))) => "locked",
         _ => "other",

@@ -58,12 +58,16 @@ impl PyTopology {
         PyTopology(Topology::new(application_id))
     }
 
-    fn check_partitions(&self) {
-        self.0.check_partitions();
+    fn trust_partitions(&self) {
+        self.0.trust_partitions();
     }
 
-    fn check_timestamps(&self) {
-        self.0.check_timestamps();
+    fn trust_timestamps(&self) {
+        self.0.trust_timestamps();
+    }
+
+    fn has_state(&self) -> bool {
+        self.0.has_state()
     }
 
     fn stream(&self, topics: Vec<String>, key: PyCodec, value: PyCodec) -> PyStream {

@@ -167,18 +167,26 @@ def test_changed_store_fails_the_start_on_a_new_machine(new_app, tmp_path, old, 
             app.wait_until_running()
 
 
-def test_new_field_and_edited_function_only_cause_warnings(new_app, caplog):
-    for parts, add in [({}, lambda total, it: total + it), ({"n": vs.agg.count()}, lambda total, it: total - it)]:
+def test_new_field_and_edited_function_fail_the_start(new_app):
+    def build(add, store="sums", **parts):
         app = new_app()
         groups = app.stream("in").group_by_key()
         groups.agg("rows", total=vs.agg.sum(), **parts)
-        groups.aggregate("sums", 0, add)
-        assert "was built" not in caplog.text
-        with app:
-            if not parts:
-                wait_until(app.metrics, lambda it: it.processed == 3)
-    assert "store rows was built without field n" in caplog.text
-    assert "store sums was built with another function" in caplog.text
+        groups.aggregate(store, 0, add)
+        return app
+
+    def add(total, it):
+        return total + it
+
+    with build(add) as app:
+        wait_until(app.metrics, lambda it: it.processed == 3)
+    with pytest.raises(vs.StreamsError, match="store rows was built without field n"):
+        build(add, n=vs.agg.count()).start()
+    with pytest.raises(vs.StreamsError, match="store sums was built with another function"):
+        build(lambda total, it: total - it).start()
+    # Another version of Python compiles the same function to other bytecode.
+    with build(add, vs.Materialized("sums", built_for={"function": "other", "interpreter": "cpython-399"})) as app:
+        app.wait_until_running()
 
 
 def test_store_that_a_commit_cannot_describe_is_not_taken_for_a_new_one(new_app, caplog):
@@ -193,13 +201,17 @@ def test_store_that_a_commit_cannot_describe_is_not_taken_for_a_new_one(new_app,
     assert "cannot describe so many stores" in caplog.text and "store rows-0 is no longer used" in caplog.text
 
 
-def test_reset_offsets_beside_old_state_cause_a_warning(new_app, kafka_broker, caplog):
+def test_reset_offsets_beside_old_state_stop_the_application(new_app, kafka_broker, caplog):
     kafka_broker.create_topic("app-rows-changelog", config={"cleanup.policy": "compact"})
     kafka_broker.produce("app-rows-changelog", bytes(8), "a")
-    app = new_app()
-    app.stream("in").group_by_key().count("rows")
-    with app:
-        app.wait_until_running()
+    default, at_least_once = new_app(), new_app(exactly_once=False)
+    for app in (default, at_least_once):
+        app.stream("in").group_by_key().count("rows")
+    with pytest.raises(vs.StreamsError, match="offsets have expired or were reset"):
+        default.run(60)
+    caplog.clear()
+    with at_least_once:
+        at_least_once.wait_until_running()
     assert "offsets have expired or were reset" in caplog.text
 
 
@@ -287,7 +299,8 @@ def script(new_app, kafka_broker, tmp_path):
     def start(*lines):
         header = [
             "import os, sys, threading, vltava_streams as vs",
-            "app = vs.App('app', sys.argv[1], state_dir=sys.argv[2], config={'commit.interval.ms': 600_000})",
+            "config = {'commit.interval.ms': 600_000}",
+            "app = vs.App('app', sys.argv[1], exactly_once=False, state_dir=sys.argv[2], config=config)",
             "stream, seen = app.stream('in'), threading.Event()",
             "stream.group_by_key().count('rows').to('out')",
             "last = stream.filter(vs.col() == 4).peek(lambda _: print('seen', flush=True) or seen.set())",

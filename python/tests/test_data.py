@@ -161,25 +161,46 @@ def test_header_may_be_text():
         driver.send("in", "a", 1, headers={"id": 5})
 
 
-@pytest.mark.parametrize("keep_text, written, warnings", [(False, b'"TEA"', 1), (True, b"TEA", 0)])
-def test_text_stays_text_or_gets_a_warning(caplog, keep_text, written, warnings):
+@pytest.mark.parametrize("keep_text, value, written", [
+    (False, Json(), b'"TEA"'), (False, str, b"TEA"), (True, None, b"TEA"),
+])
+def test_mapped_text_has_the_chosen_format(keep_text, value, written):
     app = App("app", keep_text=keep_text)
-    app.stream("in", value=str).map_values(str.upper).filter(bool).to("out")
+    app.stream("in", value=str).map_values(str.upper).filter(bool).to("out", value=value)
     driver = TestDriver(app)
-    for _ in range(2):
-        driver.send("in", None, "tea")
-    assert (driver.read_raw("out")[0].value, caplog.text.count("in quotes")) == (written, warnings)
+    driver.send("in", None, "tea")
+    assert driver.read_raw("out")[0].value == written
+
+
+def test_mapped_text_without_a_format_cannot_be_skipped():
+    app = App("app", on_error="skip")
+    app.stream("in", value=str).map_values(json.loads).to("out")
+    driver = TestDriver(app)
+    driver.send("in", None, "[1]")
+    assert driver.read("out")[0].value == [1]
+    with pytest.raises(vs.StreamsError, match="in quotes; pass value=str"):
+        driver.send("in", None, '"tea"')
 
 
 @pytest.mark.parametrize("time, unit", [(1767225600, "seconds"), (1767225600 * 10**6, "microseconds")])
-def test_timestamp_in_another_unit_is_reported(caplog, time, unit):
-    for check in (False, True):
-        app = App("app", check_timestamps=check, on_error="skip")
+def test_timestamp_in_another_unit_fails_unless_the_check_is_off(time, unit):
+    def send(**options):
+        app = App("app", **options)
         app.stream("in", timestamp=col()).to("out")
         driver = TestDriver(app)
         driver.send("in", None, time)
-        assert (len(driver.read("out")), caplog.text.count(f"looks like {unit}")) == (not check, 1)
-        caplog.clear()
+        return driver.read("out")[0].timestamp
+
+    with pytest.raises(vs.StreamsError, match=f"looks like {unit}"):
+        send()
+    assert send(check_timestamps=False) == time
+
+
+def test_aggregation_fails_at_a_record_without_a_key():
+    app = App("app")
+    app.stream("in").group_by_key().count("rows")
+    with pytest.raises(vs.StreamsError, match="has a null key"):
+        TestDriver(app).send("in", None, 1)
 
 
 async def _echo(value):

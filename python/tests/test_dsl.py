@@ -152,7 +152,7 @@ def test_json_null_does_not_become_a_tombstone(build):
 
 
 def test_tombstone_does_not_mix_its_timestamp_with_extracted_ones():
-    app = App("app")
+    app = App("app", on_error=lambda error: "skip" if "has a null key" in str(error) else "fail")
     app.table("in", vs.Materialized("rows", expire_after=60), timestamp=col())
     app.table("history", vs.Materialized("versions", versioned=60), timestamp=col())
     driver = TestDriver(app, wall_clock=10**12)

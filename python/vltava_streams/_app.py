@@ -33,6 +33,7 @@ ErrorAction = Literal["fail", "skip"]
 # A waiting thread runs signal handlers this often.
 _POLL_MS = 100
 _DEFAULT_TRANSACTION_TIMEOUT_MS = 10_000
+_GUARANTEES = {True: "exactly_once_v2", False: "at_least_once"}
 
 
 class KeyLocation(NamedTuple):
@@ -86,15 +87,19 @@ class App:
     Each task awaits up to `async_concurrency` calls of each stateless `async` function at once. `config` has Kafka
     Streams' keys, and takes precedence. Each process on a machine needs its own `state_dir`.
 
-    `check_partitions` stops the application at a record of a joined topic that is not in the murmur2 partition of its
-    key. Turn it off only if all joined topics share another partitioner. A join with a repartition topic is always
-    checked.
+    By default, an application with a store or a table processes exactly once, and any other at least once.
+
+    `check_partitions` stops the application at a record that is not in the partition of its key. A joined topic must
+    use murmur2, and a grouped one may use CRC-32 or FNV-1a instead. Turn it off only if all producers share one
+    partitioner. A join with a repartition topic is always checked.
+
+    `check_timestamps` fails a record whose timestamp looks like seconds or microseconds.
 
     A record fails if `map_values` or a joiner returns `None` instead of a value or `DELETE`. `on_none="delete"` makes
     that a tombstone.
 
-    By default, these cause one warning each. `check_timestamps=True` fails a record whose timestamp looks like seconds
-    or microseconds. With `keep_text=True`, new values of a text stream are text, not JSON.
+    With `keep_text=True`, new values of a text stream are text. Otherwise they are JSON, and `to` needs `value=` to
+    write one that is text.
     """
 
     def __init__(
@@ -102,7 +107,7 @@ class App:
         application_id: str,
         bootstrap_servers: str = "localhost:9092",
         *,
-        exactly_once: bool = False,
+        exactly_once: bool | None = None,
         state_dir: str | os.PathLike[str] | None = None,
         threads: int = 1,
         on_error: ErrorAction | Callable[[Exception], ErrorAction] | None = None,
@@ -110,7 +115,7 @@ class App:
         async_timeout: Duration = 5,
         async_concurrency: int = 64,
         check_partitions: bool = True,
-        check_timestamps: bool = False,
+        check_timestamps: bool = True,
         on_none: NoneAction = "fail",
         keep_text: bool = False,
         config: Mapping[str, object] | None = None,
@@ -122,7 +127,7 @@ class App:
         self.application_id = application_id
         self.config: dict[str, object] = {
             "bootstrap.servers": bootstrap_servers,
-            "processing.guarantee": "exactly_once_v2" if exactly_once else "at_least_once",
+            **({} if exactly_once is None else {"processing.guarantee": _GUARANTEES[bool(exactly_once)]}),
             "num.stream.threads": threads,
             **({} if state_dir is None else {"state.dir": os.fspath(state_dir)}),
             **(config or {}),
@@ -133,10 +138,10 @@ class App:
         self._on_error = on_error or ("skip" if dead_letter_topic else "fail")
         self._dead_letter_topic = dead_letter_topic
         self._graph = Graph(application_id, Coroutines(_seconds(async_timeout), async_concurrency), on_none, keep_text)
-        if check_timestamps:
-            self._graph.native.check_timestamps()
-        if check_partitions:
-            self._graph.native.check_partitions()
+        if not check_timestamps:
+            self._graph.native.trust_timestamps()
+        if not check_partitions:
+            self._graph.native.trust_partitions()
         self._instance: _native.Instance | None = None
         self._is_starting = self._must_stop = self._is_finished = False
 
@@ -269,7 +274,8 @@ class App:
     def _prepare(self, loop: asyncio.AbstractEventLoop | None) -> None:
         _process.check_not_forked()
         graph, config = self._graph, self.config
-        if graph.has_async and config["processing.guarantee"] == "exactly_once_v2":
+        guarantee = config.get("processing.guarantee", _GUARANTEES[graph.native.has_state()])
+        if graph.has_async and guarantee == "exactly_once_v2":
             limit = config.get("producer.transaction.timeout.ms", config.get("transaction.timeout.ms"))
             if graph.coroutines.timeout * 1000 >= int(str(limit or _DEFAULT_TRANSACTION_TIMEOUT_MS)):
                 raise ValueError("a commit waits for async functions; keep async_timeout below transaction.timeout.ms")

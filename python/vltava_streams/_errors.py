@@ -17,7 +17,7 @@ class TopologyError(StreamsError):
 
 
 class StoreUnavailableError(StreamsError):
-    """This instance has no partition of the store at present. Retry, or query another instance."""
+    """This instance lacks the store, or the key's partition of it, at present. Retry, or query another instance."""
 
 
 class SerdeUnavailableError(StreamsError):

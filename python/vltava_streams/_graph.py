@@ -66,7 +66,8 @@ class Materialized:
     rows by stream time. Without `emit_every_update`, an aggregate emits each key's latest value at a commit.
 
     `built_for` adds to what the store records about itself, such as `{"unit": "cents"}`. The application does not
-    start if the store was built with another value.
+    start if the store was built with another value. `{"function": "v1"}` replaces the fingerprint of the aggregator, so
+    that it may be edited.
     """
 
     def __init__(

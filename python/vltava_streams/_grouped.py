@@ -6,6 +6,7 @@ An aggregator is `function(aggregate, value)`, or an expression of `acc()` and `
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Generic, TypeAlias
@@ -44,10 +45,12 @@ def _aggregators(
 
 
 def _aspects(operator: str, *steps: object) -> dict[str, str]:
-    """What a store records about its aggregation. A function may be edited, but an expression says what it does."""
+    """What a store records about its aggregation. The fingerprint of a function depends on Python's version."""
     steps = tuple(it.function if isinstance(it, WithKey) else it for it in steps)
-    aspect = "function" if any(map(callable, steps)) else "expression"
-    return {"operator": operator, aspect: " ".join(map(fingerprint, steps))}
+    fingerprints = " ".join(map(fingerprint, steps))
+    if any(map(callable, steps)):
+        return {"operator": operator, "function": fingerprints, "interpreter": str(sys.implementation.cache_tag)}
+    return {"operator": operator, "expression": fingerprints}
 
 
 _COUNT = {"operator": "count"}
@@ -163,7 +166,7 @@ class _Aggregatable(Generic[K, V]):
 
 
 class GroupedStream(_Aggregatable[K, V]):
-    """A stream that is ready to be aggregated by key. Records with null keys or values are dropped."""
+    """A stream that is ready to be aggregated by key. A record with a null key fails, and a null value is dropped."""
 
     def windowed_by(self, windows: Windows) -> WindowedStream[K, V]:
         """Groups each key's records by time. All windows but sliding ones pass null values to the aggregator."""

@@ -32,7 +32,7 @@ class Store(Generic[K, V]):
         return [(key, self._result(value)) for key, value in rows]
 
     def get(self, key: K, default: V | None = None) -> V | None:
-        """Also returns `default` if another instance has the key; see `App.locate_key`."""
+        """Raises `StoreUnavailableError` if another instance has the key; see `App.locate_key`."""
         value = self.get_as_of(key, MAX_TIME)
         return default if value is None else value
 

@@ -213,7 +213,7 @@ class Stream(Generic[K, V]):
         """Writes to a topic, or to the one that a function names. `partition` counts modulo the partition count."""
         keys, values = self._formats(key, value)
         if value is None and values is JSON and self._was_text:
-            values = replace(JSON, output=_native.Codec.named("quoting-json"))
+            values = replace(JSON, output=_native.Codec.named("json-except-text"))
         if not isinstance(topic, str):
             if partition is not None:
                 raise TypeError("partition= needs a fixed topic")
@@ -249,7 +249,7 @@ class Stream(Generic[K, V]):
         key: SerdeLike[Any] | None = None,
         value: SerdeLike[Any] | None = None,
     ) -> GroupedStream[R, V]:
-        """`select_key`, then `group_by_key`. A record whose key is `None` is dropped."""
+        """`select_key`, then `group_by_key`. A record whose key is `None` fails."""
         return self.select_key(function).group_by_key(name=name, key=key, value=value)
 
     def process(

@@ -32,7 +32,7 @@ pub fn build(name: &str, id: &str) -> Result<Topology, BoxError> {
         "final-count" => topology
             .stream(rows, Str, Str)
             .group_by_key(Str, Str)
-            .windowed_by(Windows::tumbling(WINDOW).emit_on_close().close_when_idle(WINDOW))
+            .windowed_by(Windows::tumbling(WINDOW).grace(Duration::ZERO).emit_on_close().close_when_idle(WINDOW))
             .count("counts")
             .to(&output, TimeWindowed::new(Str, WINDOW), I64),
         "counts-and-sums" => counts_and_sums(&topology, &input, &output, &sums),
@@ -54,7 +54,7 @@ fn counts_and_sums(topology: &Topology, input: &str, output: &str, sums: &str) {
     counts.to(output, Str, I64);
     counts
         .group_by(Str, I64, |word, _| word.len().to_string())
-        .windowed_by(Windows::tumbling(WINDOW))
+        .windowed_by(Windows::tumbling(WINDOW).grace(Duration::ZERO))
         .reduce("sums", |sum, count| *sum += count)
         .to(sums, TimeWindowed::new(Str, WINDOW), I64);
 }

@@ -15,8 +15,8 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use serde::Deserialize;
-use vltava_streams::BoxError;
-use vltava_streams::testing::{RawRecord, TestDriver};
+use vltava_streams::testing::{RawRecord, TestDriver, TestOptions};
+use vltava_streams::{BoxError, ErrorAction, ErrorHandler};
 
 type Input = (String, Option<String>, Option<String>, i64);
 type Output = (String, Option<String>, Option<String>, i64, usize);
@@ -44,13 +44,20 @@ fn run() -> Result<(), BoxError> {
     let vector: Vector = serde_json::from_str(&text)?;
     let topology =
         topologies::build(&vector.topology).ok_or_else(|| format!("unknown topology {}", vector.topology))?;
-    let (mut driver, mut stdout) = (TestDriver::new(&topology)?, std::io::stdout().lock());
+    let (mut driver, mut stdout) = (TestDriver::with_options(&topology, options())?, std::io::stdout().lock());
     for (index, input) in vector.input.iter().enumerate() {
         for output in process(&mut driver, index, input)? {
             writeln!(stdout, "{}", serde_json::to_string(&output)?)?;
         }
     }
     Ok(())
+}
+
+/// Kafka Streams skips a record whose key is null where an operator needs one.
+fn options() -> TestOptions {
+    TestOptions::default().error_handler(ErrorHandler::new(|failure| {
+        if failure.error.to_string().contains("has a null key") { ErrorAction::Skip } else { ErrorAction::Stop }
+    }))
 }
 
 /// Processes one input record, and returns its results.

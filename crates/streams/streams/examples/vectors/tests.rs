@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use vltava_streams::testing::{RawRecord, TestDriver, TestOptions};
 
-use super::{Input, Output, process, results, topologies};
+use super::{Input, Output, options, process, results, topologies};
 
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vectors");
 
@@ -61,7 +61,7 @@ fn assert_none(differences: impl Iterator<Item = String>) {
 }
 
 fn check_all(between: &dyn Fn(&mut TestDriver, usize)) {
-    assert_none(vectors().iter().filter_map(|vector| vector.difference(vector.run(TestOptions::default(), between).1)));
+    assert_none(vectors().iter().filter_map(|vector| vector.difference(vector.run(options(), between).1)));
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn caches_change_no_final_value() {
                 driver.commit().unwrap();
             }
         };
-        let (_, outputs) = vector.run(TestOptions::default().cache_bytes(bytes), &commit_sometimes);
+        let (_, outputs) = vector.run(options().cache_bytes(bytes), &commit_sometimes);
         (last_values(&outputs) != last_values(&vector.expected))
             .then(|| format!("{} with {bytes} bytes", vector.topology))
     }));
@@ -142,7 +142,7 @@ fn internal_topics_have_the_bytes_of_kafka_streams() {
     // Java reports a count's initial value 0 as the old value of a new window. This library reports no old value.
     let text = text.replace("000000080000000000000000fffffffe", "ffffffffffffffff");
     let drivers: BTreeMap<_, _> =
-        vectors().iter().map(|v| (v.topology.clone(), v.run(TestOptions::default(), &|_, _| ()).0)).collect();
+        vectors().iter().map(|v| (v.topology.clone(), v.run(options(), &|_, _| ()).0)).collect();
     let (mut differences, mut topic, mut records) = (Vec::new(), "", Vec::new());
     for line in text.lines() {
         let fields: Vec<_> = line.split_whitespace().collect();

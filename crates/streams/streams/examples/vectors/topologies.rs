@@ -101,12 +101,12 @@ fn windows(inputs: &Inputs<'_>, name: &str) -> Option<()> {
         fixed(windows).aggregate("result", Str, zero, move |aggregate, _, value| add(aggregate, value))
     };
     match name {
-        "tumbling-count" => write_windows(&fixed(tumbling).count("result")),
+        "tumbling-count" => write_windows(&fixed(tumbling.grace(ms(0))).count("result")),
         "tumbling-grace" => write_windows(&aggregate(tumbling.grace(ms(50)), fold)),
         "hopping-grace" => write_windows(&aggregate(Windows::hopping(ms(100), ms(40)).grace(ms(50)), sum)),
-        "sliding-count" => write_windows(&fixed(sliding).count("result")),
+        "sliding-count" => write_windows(&fixed(sliding.grace(ms(0))).count("result")),
         "sliding-grace" => write_windows(&aggregate(sliding.grace(ms(150)), sum)),
-        "session-count" => write_windows(&sessions(session).count("result")),
+        "session-count" => write_windows(&sessions(session.grace(ms(0))).count("result")),
         "session-grace" => write_windows(&sessions(session.grace(ms(150))).aggregate(
             "result",
             Str,

@@ -162,7 +162,7 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
         // The codec is needed only to recognize null values, and only if those are dropped.
         let codec = aggregator.drops_null_values().then(|| self.stream.value.clone());
         // The closure runs for each record of the stream. `with_buffer` lends a reusable buffer, here for the encoded
-        // key. `drop_record` counts and logs a record with a null key or value. `encode` returns `None` for a null key.
+        // key. `drop_record` counts and logs a record with a null value. `encode` returns `None` for a null key.
         stream.connect(move |cx, key, value| {
             cx.with_buffer(|cx, buffer| {
                 if codec.as_ref().is_some_and(|codec| codec.is_null(value)) {
@@ -170,7 +170,7 @@ impl<K: Data, V: Data, A: Data> Input<K, A> for StreamInput<K, V, A> {
                 }
                 match key_serde.encode(key, buffer) {
                     Ok(Some(_)) => {}
-                    Ok(None) => return cx.drop_record(),
+                    Ok(None) => return cx.fail_null_key(),
                     Err(error) => return cx.fail_encoding(error),
                 }
 
@@ -235,7 +235,12 @@ impl<K: Data, A: Data> Aggregation<K, A> {
         let parents: Vec<_> =
             self.inputs.iter().enumerate().map(|(index, input)| input.partition(&name(index))).collect();
         // A join node requires its parents to have the same number of partitions.
-        if parents.len() > 1 { self.topology.add_join(kind, &parents) } else { self.topology.add_node(kind, &parents) }
+        if parents.len() > 1 {
+            return self.topology.add_join(kind, &parents);
+        }
+        let node = self.topology.add_node(kind, &parents);
+        self.topology.require_grouped_keys(node);
+        node
     }
 
     /// Connects every input to `aggregator`, which is at `node`.

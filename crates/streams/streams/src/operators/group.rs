@@ -11,8 +11,8 @@ use crate::{AggregateOutcome, Data, Materialized, Nullable, Stream, Table};
 /// A stream that is ready to be aggregated by key (Java's `KGroupedStream`).
 ///
 /// If the keys may have changed, the first aggregation repartitions the stream through
-/// `<application id>-<store>-repartition`. Aggregations drop records with null keys or null values. Tumbling, hopping
-/// and session windows pass null values to the aggregator, as Java does.
+/// `<application id>-<store>-repartition`. Aggregations drop records with null values. Tumbling, hopping and session
+/// windows pass them to the aggregator, as Java does.
 #[derive(Clone)]
 #[must_use = "a grouped stream has no effect until it is aggregated"]
 pub struct GroupedStream<K, V> {
@@ -25,15 +25,17 @@ pub struct GroupedStream<K, V> {
 }
 
 impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
-    /// Groups the records by their key. If the key is an `Option`, pass the codec of the type inside it.
+    /// Groups the records by their key. If the key is an `Option`, pass the codec of the type inside it; `None` then
+    /// leaves the record out. A key that the codec writes as null goes to the error handler.
     pub fn group_by_key<K2: Data>(&self, key: impl Codec<K2>, value: impl Codec<V>) -> GroupedStream<K2, V>
     where
         K: Nullable<K2>,
     {
-        let stream = self.unwrap_keys().assume_partitioned();
+        let key = SharedCodec::new(key);
+        let stream = self.unwrap_keys(key.clone()).assume_partitioned();
         // A rekeyed stream is repartitioned later, because the topic takes its name from the aggregation's store.
         let partitioned = Arc::new(if P::IS_REKEYED { OnceLock::new() } else { stream.clone().into() });
-        GroupedStream { stream, key: SharedCodec::new(key), value: SharedCodec::new(value), partitioned }
+        GroupedStream { stream, key, value: SharedCodec::new(value), partitioned }
     }
 
     /// Groups the records by the key that `select` returns, which may be an `Option`.

@@ -36,8 +36,8 @@ impl From<&str> for Repartition {
 }
 
 impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
-    /// Moves each record to the partition of its key. Records with null keys are dropped, unless a left or outer join
-    /// follows.
+    /// Moves each record to the partition of its key. A record with a null key goes to the error handler, unless a
+    /// join follows. A left or outer join gets it, and for an inner join it is dropped.
     pub fn repartition(&self, topic: impl Into<Repartition>, key: impl Codec<K>, value: impl Codec<V>) -> Stream<K, V> {
         self.through(topic.into(), SharedCodec::new(key), SharedCodec::new(value))
     }
@@ -66,10 +66,10 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         output.value_codec = Some(value);
         // The records keep the timestamps with which they were written, so the extractor is empty.
         topology.read_into(&output, topic, sink.codecs.clone(), Extractor::default());
-        // The closure runs for each record of this stream. `drop_record` counts and logs the drop.
+        // The closure runs for each record of this stream.
         self.connect(move |cx, key, value| {
             if sink.codecs.key.codec.is_null(key) && !keeps_null_keys.load(Relaxed) {
-                return cx.drop_record();
+                return cx.reject_repartition(topic);
             }
             // Without a route (`None`), the key chooses the partition.
             sink.write(cx, key, Some(value), None)

@@ -94,6 +94,11 @@ impl<K: Data, V: Data> Source for StreamSource<K, V> {
                 {
                     self.check_partition(cx, key, bytes)?;
                 }
+                if !cx.config.grouped_inputs.is_empty()
+                    && let Some(bytes) = record.key
+                {
+                    cx.check_grouping(self.codecs.key.codec.partition_key(bytes))?;
+                }
                 self.next.send(cx, key, value)
             }
             // This does not occur, because a successful `decode` sets both.
@@ -184,7 +189,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
             }
             return self.clone();
         }
-        // `check_timestamp` fails, or warns, if a timestamp does not seem to be in milliseconds. `cx.at` forwards the
+        // `check_timestamp` fails if a timestamp does not seem to be in milliseconds. `cx.at` forwards the
         // record with the new timestamp.
         self.pipe(self.child_with_values("timestamps"), move |cx, key, value, next| match extract(key, value) {
             Ok(timestamp @ 0..=MAX_TIMESTAMP) => match cx.check_timestamp(timestamp) {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use super::stream::{Partitioning, StreamPort};
 use super::unmatched::{Side, Unmatched};
+use super::windows::NO_GRACE;
 use crate::codec::{Codec, SharedCodec, put_window_suffix};
 use crate::data::millis;
 use crate::error::Flow;
@@ -18,13 +19,15 @@ use crate::store::{Codecs, Layout, StoreId};
 use crate::task::{Clock, Context};
 use crate::{Data, Stream};
 
-/// How far apart in time two joined records may be.
+/// How far apart in time two joined records may be. The topology is invalid without a [grace](JoinWindows::grace)
+/// period.
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub struct JoinWindows {
     before: i64,
     after: i64,
     grace: i64,
+    has_grace: bool,
 }
 
 impl JoinWindows {
@@ -35,12 +38,12 @@ impl JoinWindows {
 
     /// Joins a left record at `t` with the right records from `t - before` to `t + after`.
     pub fn between(before: Duration, after: Duration) -> JoinWindows {
-        JoinWindows { before: millis(before), after: millis(after), grace: 0 }
+        JoinWindows { before: millis(before), after: millis(after), grace: 0, has_grace: false }
     }
 
-    /// Waits this much longer for out-of-order records. The default is zero.
+    /// Waits this much longer for out-of-order records. Later ones may miss their partners.
     pub fn grace(self, grace: Duration) -> JoinWindows {
-        JoinWindows { grace: millis(grace), ..self }
+        JoinWindows { grace: millis(grace), has_grace: true, ..self }
     }
 
     /// How far before and after a record of `side` its partners may be.
@@ -243,7 +246,8 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
     /// let topology = Topology::new("billing");
     /// let orders = topology.stream::<String, String>("orders", Str, Str);
     /// let payments = topology.stream::<String, String>("payments", Str, Str);
-    /// let options = StreamJoin::new("paid", JoinWindows::within(Duration::from_secs(10)), Str, Str, Str);
+    /// let windows = JoinWindows::within(Duration::from_secs(10)).grace(Duration::from_secs(1));
+    /// let options = StreamJoin::new("paid", windows, Str, Str, Str);
     /// orders.join(&payments, options, |item, method| format!("{item} by {method}")).to("receipts", Str, Str);
     ///
     /// let mut driver = TestDriver::new(&topology)?;
@@ -300,6 +304,9 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
     ) -> Stream<K, O> {
         let topology = &self.topology;
         let StreamJoin { name, windows, key, left, right, store_names } = options;
+        if !windows.has_grace {
+            topology.reject(format!("the windows of join {name} are invalid: {NO_GRACE}"));
+        }
         let this = self.partitioned(&format!("{name}-left"), key.clone(), left.clone());
         let other = other.partitioned(&format!("{name}-right"), key.clone(), right.clone());
         // An outer side has a result for a null key, so the repartition topics before it must keep such records. If the

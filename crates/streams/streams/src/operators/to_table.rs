@@ -52,7 +52,7 @@ impl<K: Data, V: Data> Source for TableSource<K, V> {
     /// whether the key or the value has failed.
     fn decode(&self, cx: &mut Context, record: &RecordRef<'_>) -> Result<i64, CodecError> {
         let (key, value) = cx.state(self.decoded);
-        // A record with a null key is not decoded, because `forward` drops it.
+        // A record with a null key is not decoded, because `forward` rejects it.
         if record.key.is_some() {
             if let Err(error) = self.codecs.key.decode_into(record.key, key) {
                 return Err(cx.in_part(crate::RecordPart::Key, error));
@@ -82,7 +82,7 @@ impl<K: Data, V: Data> Source for TableSource<K, V> {
         cx.with_state(self.decoded, |cx, (key, value)| {
             // After a null key or value, the slot still has that of an earlier record. So the record decides what is
             // null.
-            let (Some(_), Some(key)) = (record.key, key) else { return cx.drop_record() };
+            let (Some(_), Some(key)) = (record.key, key) else { return cx.fail_null_key() };
             // Look-ups encode their keys, so the stored key must be encoded in the same way.
             cx.with_buffer(|cx, buffer| match self.writer.rows.key.encode(key, buffer)? {
                 Some(key_bytes) => {
@@ -94,7 +94,7 @@ impl<K: Data, V: Data> Source for TableSource<K, V> {
                     // The last two arguments are the decoded value and its bytes. Both are `None` for a tombstone.
                     self.writer.replace(cx, key_bytes, key, record.value.and(value.as_ref()), record.value)
                 }
-                None => cx.drop_record(),
+                None => cx.fail_null_key(),
             })
         })
     }
@@ -118,7 +118,7 @@ impl<K: Data, V: Data> Source for TableSource<K, V> {
 
 impl Topology {
     /// Reads a topic as a table. A record replaces the row of its key, and a null value deletes it. Records with null
-    /// keys are dropped.
+    /// keys go to the error handler.
     pub fn table<K: Data, V: Data>(
         &self,
         topic: &str,
@@ -193,7 +193,7 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         let options = store.into();
         let key = SharedCodec::new(key);
         let value = SharedCodec::new(value);
-        let keyed = self.unwrap_keys::<K2>();
+        let keyed = self.unwrap_keys(key.clone());
         if P::IS_REKEYED {
             // The repartition topic must carry deletions too, so the values become options, and `None` is a tombstone.
             let codec = value.clone();
@@ -204,14 +204,15 @@ impl<K: Data, V: Data, P: Partitioning> Stream<K, V, P> {
         keyed.assume_partitioned().store_updates(&options, key, value, V::non_null)
     }
 
-    /// Drops the records with null keys.
-    pub(super) fn unwrap_keys<K2: Data>(&self) -> Stream<K2, V, P>
+    /// Drops the records whose key is `None`, which the application has chosen by its type. Any other null key fails.
+    pub(super) fn unwrap_keys<K2: Data>(&self, codec: SharedCodec<K2>) -> Stream<K2, V, P>
     where
         K: Nullable<K2>,
     {
         let mut output = Stream::of(&self.topology, self.node);
         output.value_codec = self.value_codec.clone();
-        self.pipe(output, |cx, key, value, next| match key.non_null() {
+        self.pipe(output, move |cx, key, value, next| match key.non_null() {
+            Some(key) if codec.is_null(key) => cx.fail_null_key(),
             Some(key) => next.send(cx, key, value),
             None => cx.drop_record(),
         })

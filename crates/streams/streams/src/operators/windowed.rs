@@ -46,7 +46,7 @@ impl<K: Data, V: Data> GroupedStream<K, V> {
     /// topology
     ///     .stream("views", Str, Str)
     ///     .group_by_key(Str, Str)
-    ///     .windowed_by(Windows::tumbling(Duration::from_secs(60)).emit_on_close())
+    ///     .windowed_by(Windows::tumbling(Duration::from_secs(60)).grace(Duration::ZERO).emit_on_close())
     ///     .count("counts")
     ///     .updates()
     ///     .map(|window, count| (format!("{} {}..{}", window.key, window.start, window.end), *count))
@@ -90,7 +90,9 @@ impl<K: Data, V: Data, W> WindowedStream<K, V, W> {
     ) -> Table<Windowed<K>, A> {
         // If `late_records` has not been called, this marks it as too late to call.
         let late = self.late.get_or_init(|| None).as_ref().map(|late| (late.node, late.port.clone()));
-        self.grouped.aggregation(initial, add, late).by_window(self.windows.spec, options, codec, merge)
+        let mut spec = self.windows.spec;
+        spec.expects_late_records |= late.is_some();
+        self.grouped.aggregation(initial, add, late).by_window(spec, options, codec, merge)
     }
 }
 

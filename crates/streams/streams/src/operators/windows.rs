@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use crate::data::{MAX_TIMESTAMP, millis};
 
+pub(super) const NO_GRACE: &str = "records that arrive out of order would be dropped; call `grace` with the time to \
+    wait for them, which may be `Duration::ZERO`";
+
 /// Marks tumbling, hopping, sliding and unlimited [`Windows`].
 #[derive(Clone, Copy, Debug)]
 pub struct FixedSize;
@@ -17,6 +20,9 @@ pub struct Sessions;
 ///
 /// Each windowed operator has its own stream time: the largest timestamp that has reached it. A window closes when that
 /// time passes the window's end by the [grace](Windows::grace) period. Records for closed windows are late.
+///
+/// Late records are dropped, so the topology is invalid unless it sets a grace period or reads
+/// [`late_records`](crate::WindowedStream::late_records).
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub struct Windows<Kind> {
@@ -36,6 +42,8 @@ pub(super) enum Shape {
 pub(super) struct WindowSpec {
     pub shape: Shape,
     pub grace: i64,
+    /// Whether the application has decided what happens to late records.
+    pub expects_late_records: bool,
     pub emits_on_close: bool,
     pub idle_timeout: Option<i64>,
 }
@@ -72,12 +80,15 @@ impl Windows<Sessions> {
 
 impl<Kind> Windows<Kind> {
     fn of(shape: Shape) -> Self {
-        Windows { spec: WindowSpec { shape, grace: 0, emits_on_close: false, idle_timeout: None }, kind: PhantomData }
+        let spec =
+            WindowSpec { shape, grace: 0, expects_late_records: false, emits_on_close: false, idle_timeout: None };
+        Windows { spec, kind: PhantomData }
     }
 
-    /// Keeps windows open for out-of-order records for this long after their end. The default is zero.
+    /// Keeps windows open for out-of-order records for this long after their end. Later records are dropped.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.spec.grace = millis(grace);
+        self.spec.expects_late_records = true;
         self
     }
 
@@ -155,7 +166,8 @@ impl WindowSpec {
             Shape::Unlimited { .. } if self.emits_on_close => {
                 Some("an unlimited window never closes; emit its updates")
             }
-            _ => None,
+            Shape::Unlimited { .. } => None,
+            _ => (!self.expects_late_records).then_some(NO_GRACE),
         }
     }
 }

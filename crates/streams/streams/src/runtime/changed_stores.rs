@@ -9,7 +9,8 @@ use super::StreamsError;
 use super::error::Fault;
 use super::instance::Instance;
 use super::lost_state::{Commits, reset_command};
-use crate::topology::Definition;
+use crate::task::CommitMetadata;
+use crate::topology::{Definition, TopicId, TopicKind};
 
 /// The metadata of a commit has 3072 bytes before Base64. This leaves space for the other entries.
 const MAX_DEFINITION_BYTES: usize = 2800;
@@ -17,7 +18,7 @@ const MAX_DEFINITION_BYTES: usize = 2800;
 const STORE_OVERHEAD_BYTES: usize = 110;
 
 /// Runs before the instance joins its group. Only all commits together show that a store was renamed.
-/// Fails if a store has changed or seems to be renamed, unless `state.changed.action` accepts that.
+/// Fails if a store has changed, seems to be renamed, or lacks earlier input, unless `state.changed.action` accepts it.
 /// `commits` has the group's committed offset and metadata for each input partition.
 pub(super) fn check_application(instance: &Instance, commits: &Commits) -> Result<(), Fault> {
     warn_of_size(instance);
@@ -53,9 +54,14 @@ pub(super) fn check_application(instance: &Instance, commits: &Commits) -> Resul
         // One store is gone and another is new, which looks like a rename that would lose the state.
         (false, false) => problems.push(format!("store {removed} is gone, and store {added} would start empty")),
         (false, true) => tracing::warn!("store {removed} is no longer used; delete its changelog if it is not needed"),
-        // Without saved stores this may be the first start, at which every store is new.
-        (true, false) if !saved.is_empty() => tracing::warn!("store {added} is new, and lacks the earlier input"),
-        (true, _) => {}
+        (true, _) => {
+            for store in instance.plan.stores.iter().filter(|store| is_new(&store.name.as_str())) {
+                if store.changelog.is_some_and(|changelog| has_missed_input(instance, commits, changelog)) {
+                    problems
+                        .push(format!("store {} is new, and lacks the input that was already processed", store.name));
+                }
+            }
+        }
     }
 
     if instance.config.accepts_changed_stores {
@@ -73,6 +79,25 @@ pub(super) fn check_application(instance: &Instance, commits: &Commits) -> Resul
 pub(super) fn check_task(instance: &Instance, subtopology: usize, saved: &BTreeSet<Definition>) -> Result<(), Fault> {
     let current: Vec<_> = instance.plan.subtopologies[subtopology].definitions.iter().collect();
     decide(instance, &changes(saved, &current))
+}
+
+/// Whether a task has processed records that would now reach an internal topic, before the topology had that topic.
+/// The commits of other programs have no marks, and prove nothing.
+fn has_missed_input(instance: &Instance, commits: &Commits, topic: TopicId) -> bool {
+    let plan = &instance.plan;
+    let has_mark = |metadata: &str, id: TopicId| instance.any_saved_mark(metadata, &plan.topics[id.0].name).is_some();
+    plan.inputs_of(topic).any(|input| {
+        let mut own = commits.iter().filter(|(partition, _)| *partition.topic == *plan.topics[input.0].name);
+        let was_read_without_it = own.any(|(_, commit)| {
+            let metadata = commit.metadata.as_str();
+            commit.offset > 0
+                && has_mark(metadata, input)
+                && !has_mark(metadata, topic)
+                && !CommitMetadata::may_lack_marks(metadata)
+        });
+        was_read_without_it
+            || (plan.topics[input.0].kind != TopicKind::External && has_missed_input(instance, commits, input))
+    })
 }
 
 /// Follows the commits from the source topics through the repartition topics that they have marked. The group also
@@ -94,40 +119,39 @@ fn last_metadata<'a>(instance: &Instance, commits: &'a Commits) -> Vec<&'a str> 
     found
 }
 
-/// The store, the aspect, the saved value and the current value, for each aspect that differs.
-/// The saved value is `None` if the saved definition lacks the aspect.
-fn differences<'a>(
-    saved: &'a BTreeSet<Definition>,
-    current: &[&'a Definition],
-) -> BTreeSet<(&'a str, &'a str, Option<&'a String>, &'a String)> {
+/// Pairs each saved definition with the current one of its store.
+fn pairs<'a>(saved: &'a BTreeSet<Definition>, current: &[&'a Definition]) -> Vec<(&'a Definition, &'a Definition)> {
+    let with_current = |old: &'a Definition| Some((old, *current.iter().find(|new| new.store == old.store)?));
+    saved.iter().filter_map(with_current).collect()
+}
+
+/// Describes the differences that make a store's rows invalid.
+fn changes(saved: &BTreeSet<Definition>, current: &[&Definition]) -> Vec<String> {
     let mut found = BTreeSet::new();
-    for new in current {
-        for old in saved.iter().filter(|old| old.store == new.store) {
-            let changed = new.aspects.iter().filter(|(aspect, value)| old.aspects.get(*aspect) != Some(*value));
-            found.extend(changed.map(|(aspect, value)| (&*new.store, aspect.as_str(), old.aspects.get(aspect), value)));
+    for (old, new) in pairs(saved, current) {
+        for (aspect, value) in new.aspects.iter().filter(|(aspect, _)| *aspect != Definition::INTERPRETER) {
+            let change = match old.aspects.get(aspect) {
+                Some(earlier) if earlier == value => continue,
+                Some(_) if aspect == Definition::FUNCTION && !old.has_interpreter_of(new) => continue,
+                Some(_) if aspect == Definition::FUNCTION => "with another function".to_owned(),
+                Some(earlier) => format!("with {aspect} `{earlier}`, but now has `{value}`"),
+                None if old.has_only_layout() => continue,
+                None => format!("without {aspect}"),
+            };
+            found.insert(format!("store {} was built {change}", new.store));
         }
     }
-    found
+    found.into_iter().collect()
 }
 
-/// Describes the differences that make a store's rows invalid. Another function may be harmless, and an aspect that was
-/// not saved proves nothing, so `doubts` reports those.
-fn changes(saved: &BTreeSet<Definition>, current: &[&Definition]) -> Vec<String> {
-    let certain = differences(saved, current).into_iter().filter(|(_, aspect, ..)| *aspect != Definition::FUNCTION);
-    certain
-        .filter_map(|(store, aspect, old, new)| {
-            Some(format!("store {store} was built with {aspect} `{}`, but now has `{new}`", old?))
-        })
-        .collect()
-}
-
-/// Describes the differences that only cause a warning: an aspect that was not saved, or another function.
+/// Describes the functions that differ, but cannot be compared because another interpreter has compiled them.
 fn doubts(saved: &BTreeSet<Definition>, current: &[&Definition]) -> BTreeSet<String> {
-    let doubt = |(store, aspect, old, _): (&str, &str, Option<&String>, &String)| match old {
-        None => Some(format!("store {store} was built without {aspect}")),
-        Some(_) => (aspect == Definition::FUNCTION).then(|| format!("store {store} was built with another function")),
+    let is_doubtful = |(old, new): &(&Definition, &Definition)| {
+        let functions = old.aspects.get(Definition::FUNCTION).zip(new.aspects.get(Definition::FUNCTION));
+        functions.is_some_and(|(earlier, now)| earlier != now) && !old.has_interpreter_of(new)
     };
-    differences(saved, current).into_iter().filter_map(doubt).collect()
+    let doubtful = pairs(saved, current).into_iter().filter(is_doubtful);
+    doubtful.map(|(old, _)| format!("store {} was built with another function or interpreter", old.store)).collect()
 }
 
 /// Stops the instance if there are problems, unless `state.changed.action` accepts them.

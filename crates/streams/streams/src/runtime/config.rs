@@ -5,13 +5,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vltava_client::{ClientConfig, ConfigError, ConsumerConfig, KeyWarning, ProducerConfig};
+use vltava_client::{ClientConfig, ConfigError, ConsumerConfig, IsolationLevel, KeyWarning, ProducerConfig};
 
 use crate::{ErrorHandler, Host};
 
 /// The clients' defaults where they differ from those of a plain client.
-pub(super) const CONSUMER_DEFAULTS: [(&str, &str); 4] = [
+pub(super) const CONSUMER_DEFAULTS: [(&str, &str); 5] = [
     ("auto.offset.reset", "earliest"),
+    ("isolation.level", "read_committed"),
     ("max.poll.records", "2000"),
     ("fetch.max.bytes", "8388608"),
     ("fetch.max.wait.ms", "250"),
@@ -21,12 +22,17 @@ pub(super) const PRODUCER_DEFAULTS: [(&str, &str); 3] =
 
 const MAX_THREADS: usize = 1024;
 const MIN_DISK_MEMORY_BYTES: usize = 1 << 20;
+/// How much longer than a commit interval a transaction may take, if the application has not chosen transactions.
+const TRANSACTION_MARGIN: Duration = Duration::from_secs(10);
 
 /// What happens to the results of a record when an instance fails (`processing.guarantee`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Guarantee {
-    /// The records since the last commit are processed again, and may count twice.
+    /// The default: exactly-once if the topology [has state](crate::Topology::has_state), and otherwise at-least-once.
+    Auto,
+    /// The records since the last commit are processed again. A store may count them twice, and an operator that
+    /// delays its results may lose some.
     AtLeastOnce,
     /// Results, state and offsets are committed in one transaction. Readers must use `read_committed`.
     ExactlyOnce,
@@ -44,8 +50,8 @@ pub enum GroupProtocol {
     Classic,
 }
 
-/// What an instance does if a changelog or a repartition topic was deleted or truncated without a reset of the
-/// application (`state.lost.action`). Use the values other than the default for one start only.
+/// What an instance does if a changelog, a repartition topic, unread input or the committed offsets were lost without a
+/// reset of the application (`state.lost.action`). Use the values other than the default for one start only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LostState {
@@ -53,7 +59,7 @@ pub enum LostState {
     Stop,
     /// Write the local store to its changelog again. Stop if a store on disk lacks the last commit.
     Rewrite,
-    /// Rebuild the store from what the changelog still has.
+    /// Continue with what the topics still have. A store is rebuilt from the rest of its changelog.
     Accept,
 }
 
@@ -104,8 +110,8 @@ pub struct StreamsConfig {
     pub error_handler: ErrorHandler,
     /// `state.lost.action`
     pub lost_state: LostState,
-    /// `state.changed.action=accept`: continue although a store was renamed, or was built with other windows, another
-    /// operator or other codecs. Set it for one run only.
+    /// `state.changed.action=accept`: continue although a store was added or renamed, or was built with other windows,
+    /// another operator or other codecs. Set it for one run only.
     pub accepts_changed_stores: bool,
     /// What `from_properties` has returned.
     pub(super) warnings: Vec<KeyWarning>,
@@ -126,7 +132,7 @@ impl StreamsConfig {
         StreamsConfig {
             consumer: ConsumerConfig { client: client.clone(), ..consumer.expect("the defaults are valid").0 },
             producer: ProducerConfig { client, ..producer.expect("the defaults are valid").0 },
-            guarantee: Guarantee::AtLeastOnce,
+            guarantee: Guarantee::Auto,
             threads: 1,
             commit_interval: None,
             state_dir: std::env::temp_dir().join("vltava-streams"),
@@ -154,6 +160,11 @@ impl StreamsConfig {
     /// Sets the guarantee to [`Guarantee::ExactlyOnce`].
     pub fn exactly_once(self) -> StreamsConfig {
         StreamsConfig { guarantee: Guarantee::ExactlyOnce, ..self }
+    }
+
+    /// Sets the guarantee to [`Guarantee::AtLeastOnce`].
+    pub fn at_least_once(self) -> StreamsConfig {
+        StreamsConfig { guarantee: Guarantee::AtLeastOnce, ..self }
     }
 
     /// Sets the number of stream threads.
@@ -194,6 +205,25 @@ impl StreamsConfig {
     /// Sets the hooks with which an interpreter that runs the operators takes its lock once for each run of records.
     pub fn host(self, host: impl Host) -> StreamsConfig {
         StreamsConfig { host: Some(Arc::new(host)), ..self }
+    }
+
+    /// Replaces [`Guarantee::Auto`]. Without state, a crash only repeats results, so transactions are not needed.
+    pub(super) fn with_chosen_guarantee(mut self, has_state: bool) -> StreamsConfig {
+        if self.guarantee != Guarantee::Auto {
+            return self;
+        }
+        if !has_state {
+            return self.at_least_once();
+        }
+        // A commit interval that was chosen without transactions in mind, such as Java's 30 s, must still work.
+        if let Some(interval) = self.commit_interval {
+            let timeout = &mut self.producer.transaction_timeout;
+            *timeout = interval.saturating_add(TRANSACTION_MARGIN).max(*timeout);
+        }
+        if self.consumer.isolation_level == IsolationLevel::ReadUncommitted {
+            self.warnings.push(KeyWarning::WithoutEffect("isolation.level".to_owned()));
+        }
+        self.exactly_once()
     }
 
     pub(super) fn is_exactly_once(&self) -> bool {

@@ -39,11 +39,11 @@ pub enum StreamsError {
     /// The state directory or a thread failed.
     #[error("{0}")]
     System(String),
-    /// A changelog or a repartition topic was deleted or truncated, or does not fit the committed offsets after a
-    /// restore or a failover. See [`LostState`](crate::LostState).
+    /// A changelog, a repartition topic or unread input was deleted or truncated, or the state does not fit the
+    /// committed offsets. See [`LostState`](crate::LostState).
     #[error("{0}")]
     LostState(String),
-    /// A store was renamed, or was built with other windows, another operator or other codecs.
+    /// A store was added or renamed, or was built with other windows, another operator or other codecs.
     #[error("{0}")]
     ChangedStore(String),
 }
@@ -187,6 +187,13 @@ impl From<CoordinatorError> for Fault {
 
 impl From<TransactionError> for Fault {
     fn from(error: TransactionError) -> Fault {
+        if error.code() == Some(ErrorCode::TransactionalIdAuthorizationFailed) {
+            return Fault::rejected(&format_args!(
+                "{error}. Exactly-once processing is the default for a topology with state. Allow Write on the \
+                 transactional ids that start with the application id and `-`, as the role `streams` does, or set \
+                 `processing.guarantee=at_least_once`"
+            ));
+        }
         Fault::of_cluster(error.code(), &error)
     }
 }

@@ -73,7 +73,7 @@ pub(super) struct Hosted {
     /// The summed lag of its changelogs while it restores or stands by, and of its inputs while it runs. `None` if
     /// unknown.
     pub lag: Option<i64>,
-    /// The ids of its inputs and internal topics.
+    /// The ids of its inputs, its internal topics, and the source topics that its stores are built from.
     pub topic_ids: Vec<(String, [u8; 16])>,
     opened: Instant,
     /// The work that a codec waits for.
@@ -271,7 +271,7 @@ mod tests {
     #[test]
     fn a_stall_neither_closes_idle_windows_nor_restarts_their_timeout() {
         let (topology, second) = (Topology::new("app"), Duration::from_secs(1));
-        let windows = Windows::tumbling(second).emit_on_close().close_when_idle(second * 10);
+        let windows = Windows::tumbling(second).grace(Duration::ZERO).emit_on_close().close_when_idle(second * 10);
         let counts = topology.stream("in", Str, Str).group_by_key(Str, Str).windowed_by(windows).count("store");
         counts.updates().map(|window, count| (window.key.clone(), *count)).to("out", Str, I64);
         let (plan, clock) = (topology.plan().unwrap(), Clock::manual(0));

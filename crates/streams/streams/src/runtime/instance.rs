@@ -25,7 +25,9 @@ use super::monitor::{self, Snapshot};
 use super::routing::Routes;
 use super::storage::{StateDirectory, Storage};
 use super::worker::Worker;
-use super::{Metrics, State, StreamsConfig, StreamsError, changed_stores, key_warnings, moves, rollback, topics};
+use super::{
+    Metrics, State, StreamsConfig, StreamsError, changed_stores, key_warnings, lost_input, moves, rollback, topics,
+};
 use crate::codec::CodecError;
 use crate::store::Disk;
 use crate::task::{Origin, OutputLimits, TopicMark};
@@ -118,6 +120,7 @@ impl Instance {
     pub fn start(topology: &Topology, config: StreamsConfig) -> Result<Arc<Instance>, StreamsError> {
         let id = topology.application_id();
         let plan = topology.plan()?;
+        let config = config.with_chosen_guarantee(topology.has_state());
         config.check(&id)?;
         let directory = StateDirectory::lock(config.state_dir.join(&id))?;
         let instance = Instance::new(id, directory.process_id.clone(), plan, config, environment::clock());
@@ -461,11 +464,15 @@ impl<'a> Supervisor<'a> {
         let commits = moves::check(instance, &admin, &describer, cluster.cluster_id).await?;
         // Stop if the commits show that a store was renamed or was built for another operator, windows or codecs.
         changed_stores::check_application(instance, &commits)?;
+        lost_input::check_reset_offsets(instance, &commits)?;
         // Such a rollback needs the changelogs' earlier values, which a compaction lag preserves. So the changelogs are
         // created here, before the group would create them without that lag.
         rollback::create_changelogs(instance, &describer, &planned.missing_topics).await;
         // Interactive queries need these numbers to find the task that has a key.
         instance.routes.lock().task_counts = planned.tasks.iter().map(|tasks| tasks.count).collect();
+        for (subtopology, tasks) in instance.plan.subtopologies.iter().zip(&planned.tasks) {
+            subtopology.stores.iter().for_each(|store| instance.stores.set_partition_count(*store, tasks.count));
+        }
 
         // Codecs may need work before the first record, such as registering a schema.
         for preparation in instance.plan.prepare_codecs() {

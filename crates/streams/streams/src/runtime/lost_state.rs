@@ -19,7 +19,7 @@ use super::error::Fault;
 use super::instance::Instance;
 use super::storage::{Claim, NO_ORIGIN, Storage};
 use super::topics::{self, Ranges, Topics};
-use super::{LostState, StreamsError, changed_stores, moves};
+use super::{LostState, StreamsError, changed_stores, lost_input, moves};
 use crate::store::{Backend, ByteStore, CLUSTER_KEY, DEFINITION_KEY, StoreInfo};
 use crate::task::{CommitMetadata, Position, TopicMark, TopicUse};
 use crate::topology::Definition;
@@ -191,6 +191,15 @@ pub(super) fn stop(instance: &Instance, problem: &str) -> Fault {
     )))
 }
 
+/// Fails with [`stop`], or only logs the problem if `state.lost.action` allows continuing.
+pub(super) fn stop_unless_accepted(instance: &Instance, problem: &str) -> Result<(), Fault> {
+    if instance.config.lost_state == LostState::Stop {
+        return Err(stop(instance, problem));
+    }
+    tracing::warn!("{problem}; continuing as `state.lost.action` allows");
+    Ok(())
+}
+
 /// What the committed offsets say about a store that they have no mark for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum History {
@@ -319,19 +328,17 @@ impl<'a> Survey<'a> {
             return Err(fault);
         }
 
+        if !is_standby {
+            lost_input::check_recreated(instance, task.subtopology, self.topics, saved)?;
+        }
+
         // A changelog that has lost nothing may still be newer than the commit, so that input would count twice. Only
-        // an exactly-once commit has a position that shows this. Without any commit, a warning is all that is possible.
+        // an exactly-once commit has a position that shows this.
         for (store, _) in stores.iter().zip(&remedies).filter(|(_, remedy)| !is_standby && remedy.is_none()) {
             if let Some(position) = last_position(commits, &inputs, store) {
                 self.check_position(store, position, &inputs).await?;
             } else if own_metadata().all(String::is_empty) && !store.range.is_empty() {
-                tracing::warn!(
-                    "{} has records, but the task's offsets have expired or were reset. Store {} keeps its rows, so \
-                     input that is read again counts twice; `{}` empties it",
-                    store.changelog,
-                    store.store.name,
-                    reset_command(instance)
-                );
+                self.check_without_commit(store, &inputs).await?;
             }
         }
 
@@ -354,7 +361,32 @@ impl<'a> Survey<'a> {
         for (index, (topic, _)) in instance.plan.subtopologies[task.subtopology].sources.iter().enumerate() {
             marks.push((TopicUse::Input(index), self.new_mark(&instance.plan.topics[topic.0].name)));
         }
+        let sources = lost_input::sources_of_state(&instance.plan, task.subtopology);
+        marks.extend(sources.into_iter().map(|topic| (TopicUse::SourceOfState, self.new_mark(topic))));
         Ok(marks)
+    }
+
+    /// Stops at a changelog that has committed records although its task has no commit.
+    async fn check_without_commit(&self, evidence: &Evidence<'_>, inputs: &[TopicPartition]) -> Result<(), Fault> {
+        let Evidence { changelog, store, range, .. } = evidence;
+        let problem = format!(
+            "{changelog}, the changelog of store {}, has records, but the task's offsets have expired or were reset, \
+             or its input was recreated. Input that is read again would count twice",
+            store.name
+        );
+        // Without transactions, a crash before the first commit leaves the same traces.
+        if !self.instance.config.is_exactly_once() {
+            tracing::warn!("{problem}; `{}` empties the store", reset_command(self.instance));
+            return Ok(());
+        }
+        // The records may be those of an aborted first transaction.
+        if moves::committed_records(self.instance, changelog, range.clone(), 1).await?.0 == 0 {
+            return Ok(());
+        }
+        if self.consumer.committed(inputs).await?.values().any(|commit| !commit.metadata.is_empty()) {
+            return Err(Fault::Retry(format!("another member has committed to {changelog}")));
+        }
+        stop_unless_accepted(self.instance, &problem)
     }
 
     /// Stops at a changelog that does not fit the position of the last exactly-once commit.
@@ -372,11 +404,7 @@ impl<'a> Survey<'a> {
             return Err(Fault::Retry(format!("another member has committed to {}", evidence.changelog)));
         }
         let problem = format!("{}, the changelog of store {}, {event}", evidence.changelog, evidence.store.name);
-        if self.instance.config.lost_state == LostState::Stop {
-            return Err(stop(self.instance, &problem));
-        }
-        tracing::warn!("{problem}; continuing as `state.lost.action` allows");
-        Ok(())
+        stop_unless_accepted(self.instance, &problem)
     }
 
     /// Brings a store and its changelog into agreement, and returns the changelog's mark.

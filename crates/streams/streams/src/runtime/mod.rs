@@ -36,6 +36,7 @@ mod group;
 mod hosted;
 mod instance;
 mod key_warnings;
+mod lost_input;
 mod lost_state;
 mod metrics;
 mod monitor;
@@ -86,7 +87,7 @@ pub enum State {
 /// # async fn run(topology: vltava_streams::Topology) -> Result<(), vltava_streams::StreamsError> {
 /// use vltava_streams::{Streams, StreamsConfig};
 ///
-/// let streams = Streams::start(topology, StreamsConfig::new("localhost:9092").exactly_once()).await?;
+/// let streams = Streams::start(topology, StreamsConfig::new("localhost:9092")).await?;
 /// streams.run_until(tokio::signal::ctrl_c()).await
 /// # }
 /// ```

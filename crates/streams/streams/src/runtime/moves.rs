@@ -17,7 +17,7 @@ use super::clients::{Admin, Consumer, SupervisorAdmin};
 use super::error::Fault;
 use super::hosted::POSITION_TICK;
 use super::instance::Instance;
-use super::lost_state::{Commits, stop};
+use super::lost_state::{Commits, stop, stop_unless_accepted};
 use super::rollback::{self, Outcome};
 use super::tasks::reader_config;
 use super::topics;
@@ -100,7 +100,7 @@ pub(super) async fn check(
 }
 
 /// Returns whether the internal topics are now known to fit the offsets.
-/// It is false if the commits lack what a rollback needs, or if the rollback is impossible and `state.lost.action`
+/// It is false if the other checks must decide, or if the rollback is impossible and `state.lost.action`
 /// allows continuing.
 async fn roll_back(instance: &Instance) -> Result<bool, Fault> {
     match rollback::run(instance).await? {
@@ -109,11 +109,7 @@ async fn roll_back(instance: &Instance) -> Result<bool, Fault> {
         Outcome::Impossible(cause) => {
             let problem =
                 format!("the offsets come from another cluster, and the state cannot return to them: {cause}");
-            if instance.config.lost_state == LostState::Stop {
-                return Err(stop(instance, &problem));
-            }
-            tracing::warn!("{problem}; continuing as far as `state.lost.action` allows");
-            Ok(false)
+            stop_unless_accepted(instance, &problem).map(|()| false)
         }
     }
 }

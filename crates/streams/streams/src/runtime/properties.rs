@@ -241,10 +241,24 @@ mod tests {
         for (key, value) in KEYS.defaults() {
             config.set(&mut ErrorKeys::default(), key, value).unwrap();
         }
-        assert_eq!(format!("{config:?}"), format!("{:?}", StreamsConfig::new("")));
+        let [from_rows, default] = [config, StreamsConfig::new("")].map(|config| config.with_chosen_guarantee(false));
+        assert_eq!(format!("{from_rows:?}"), format!("{default:?}"));
         for key in KEYS.names() {
             assert_ne!(StreamsConfig::new("").set(&mut ErrorKeys::default(), key, "1"), Ok(false), "{key}");
         }
+    }
+
+    #[test]
+    fn only_a_topology_with_state_defaults_to_exactly_once() {
+        let chosen = |key, value, has_state| {
+            let (config, _) =
+                StreamsConfig::from_properties([("bootstrap.servers", "127.0.0.1:1"), (key, value)]).unwrap();
+            let config = config.with_chosen_guarantee(has_state);
+            config.check("shop").map(|()| config.guarantee)
+        };
+        assert_eq!(chosen("commit.interval.ms", "30000", true), Ok(Guarantee::ExactlyOnce));
+        assert_eq!(chosen("commit.interval.ms", "30000", false), Ok(Guarantee::AtLeastOnce));
+        assert_eq!(chosen("processing.guarantee", "at_least_once", true), Ok(Guarantee::AtLeastOnce));
     }
 
     #[test]

@@ -6,9 +6,9 @@ use streams_plan::{Assignment, TaskId};
 
 use super::Streams;
 use crate::codec::{Codec, Field, Serde, SharedCodec};
-use crate::store::StoreInfo;
+use crate::store::{StoreInfo, key_route};
 use crate::task::Route;
-use crate::{Data, QueryError, TaskError};
+use crate::{Data, QueryError};
 
 /// The tasks at each `application.server`.
 pub(super) type Hosts = BTreeMap<String, Assignment>;
@@ -45,7 +45,7 @@ impl Streams {
             store: store.to_owned(),
             expected: format!("store with keys of type {}", std::any::type_name::<K>()),
         })?;
-        self.locate_route(store, route(serde, key)?)
+        self.locate_route(store, key_route(serde, key)?)
     }
 
     /// Like [`locate_key`](Streams::locate_key), with another codec than the store's.
@@ -53,7 +53,7 @@ impl Streams {
         // A codec may depend on its topic, as with a schema registry, so it is bound to the keys that the changelog
         // stores.
         let field = Field::key(&format!("{}-{store}-changelog", self.instance.id)).written();
-        self.locate_route(store, route(&SharedCodec::new(codec).bound(field), key)?)
+        self.locate_route(store, key_route(&SharedCodec::new(codec).bound(field), key)?)
     }
 
     /// Finds the partition that `route`, the hash of a key, selects, and the instances that have that partition.
@@ -109,10 +109,4 @@ impl Streams {
             plan.subtopologies.iter().position(|subtopology| !info.is_global && subtopology.stores.contains(&info.id)),
         ))
     }
-}
-
-/// Encodes a key and hashes it as Kafka's default partitioner does. The codec may leave out a part, such as the window.
-fn route<K: Data>(serde: &Serde<K>, key: &K) -> Result<Route, TaskError> {
-    let encoded = serde.to_vec(Some(key))?;
-    Ok(Route::of_key(encoded.as_ref().map(|key| serde.codec.partition_key(key))))
 }

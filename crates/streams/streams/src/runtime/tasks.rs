@@ -20,6 +20,7 @@ use super::clients::{Consumer, ConsumerRecords};
 use super::error::Fault;
 use super::hosted::{Hosted, IDLE_TICK, by_partition};
 use super::instance::Instance;
+use super::lost_state::stop_unless_accepted;
 use super::monitor::Snapshot;
 use super::storage::{Claim, Storage};
 use super::topics::{self, Ranges};
@@ -320,7 +321,7 @@ impl Tasks {
     }
 
     /// Handles a poll that found an input's position outside its log, and returns any other poll. The consumer's own
-    /// reset would not report the skipped offsets.
+    /// reset would skip offsets in silence.
     /// After it has moved the position, it returns `None` like a poll without records.
     pub async fn reset_position(
         &mut self,
@@ -343,16 +344,34 @@ impl Tasks {
         // Reading continues where the log diverges, or else where `auto.offset.reset` says.
         let next = if end.is_some() { end } else { self.reset_offsets(vec![input.clone()]).await?.remove(&input) };
         let next = next.ok_or_else(|| Fault::Retry(format!("cannot list the offsets of {input}")))?;
-        let topic = &*input.topic;
-        let partition = input.partition;
+        if end.is_some() {
+            // Nothing is skipped or read twice. A stop would forget the offset at which the log diverges.
+            tracing::warn!(%input, offset, next, "the input was truncated");
+        } else {
+            self.check_missing_offset(&input, offset, next).await?;
+        }
         if next > offset {
             metrics.missed += next.abs_diff(offset);
-            tracing::warn!(topic, partition, offset, next, "input records were deleted before they were processed");
-        } else {
-            tracing::warn!(topic, partition, offset, next, "the input was truncated or recreated");
         }
         self.consumer.seek(&input, next)?;
         Ok(None)
+    }
+
+    /// Stops at an input that lacks the task's `offset`, unless `state.lost.action` allows continuing at `next`.
+    async fn check_missing_offset(&mut self, input: &TopicPartition, offset: i64, next: i64) -> Result<(), Fault> {
+        // For a recreated topic, opening the tasks again decides what to do.
+        self.is_rewound = true;
+        self.check_rewind().await?;
+        // If this thread was paused, another one may have processed the records and purged them.
+        let committed = self.consumer.committed(std::slice::from_ref(input)).await?;
+        if committed.get(input).is_some_and(|commit| commit.offset > offset) {
+            return Err(Fault::Retry(format!("another member has committed to {input}")));
+        }
+        let problem = match next > offset {
+            true => format!("records of input {input} from offset {offset} on were deleted before they were processed"),
+            false => format!("input {input} was truncated, and ends before the task's offset {offset}"),
+        };
+        stop_unless_accepted(&self.instance, &problem)
     }
 
     /// Gives the tasks what a poll has returned, and then the consumers' positions.

@@ -91,8 +91,8 @@ impl Materialized {
     /// Adds to what the store is built for, such as `built_for("unit", "cents")`. The application does not start if
     /// the store was built with another value; see `state.changed.action`.
     ///
-    /// The library itself records the operator, the windows and the codecs, but cannot compare closures. A new aspect,
-    /// or another value of the aspect `function`, only causes a warning.
+    /// The library itself records the operator, the windows and the codecs, but cannot compare closures. A new aspect
+    /// counts as a change too.
     pub fn built_for(mut self, aspect: impl Into<String>, value: impl Into<String>) -> Materialized {
         self.aspects.insert(aspect.into(), value.into());
         self

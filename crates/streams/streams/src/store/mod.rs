@@ -30,6 +30,7 @@ pub(crate) use disk::{Disk, StoreName};
 pub(crate) use layout::{CLUSTER_KEY, DEFINITION_KEY, Layout, REWIND_HEADER};
 pub use materialized::Materialized;
 pub(crate) use memory::MemoryBackend;
+pub(crate) use query::key_route;
 pub use query::{KeyValueQuery, QueryError, SessionQuery, Stores, WindowQuery};
 pub(crate) use rows::{Fold, RowWriter, Rows};
 pub(crate) use typed::Codecs;

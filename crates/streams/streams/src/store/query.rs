@@ -7,6 +7,8 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 
 use super::{Backend, ByteStore, Codecs, Layout, StoreId, StoreInfo};
+use crate::codec::{Codec, Serde};
+use crate::task::Route;
 use crate::{Data, TaskError, Windowed};
 
 /// Why a query failed.
@@ -27,6 +29,17 @@ pub enum QueryError {
     /// This instance has no partition of the store at present.
     #[error("this instance has no partition of store {0}; retry after the rebalance, or query another instance")]
     NotAvailable(String),
+    /// The key belongs in a partition that this instance does not have at present.
+    #[error(
+        "this instance does not have partition {partition} of store {store}, which the key belongs in; query the \
+         instance that `locate_key` returns, or retry after the rebalance"
+    )]
+    NotLocal {
+        /// The store's name.
+        store: String,
+        /// The key's partition.
+        partition: i32,
+    },
     /// The store or one of its codecs failed.
     #[error(transparent)]
     Read(#[from] TaskError),
@@ -39,11 +52,17 @@ type Backends = BTreeMap<(StoreId, i32), Arc<dyn Backend>>;
 pub struct Stores {
     infos: Arc<[Arc<StoreInfo>]>,
     backends: Arc<RwLock<Backends>>,
+    /// It has only the stores whose partitions may be on other instances.
+    partition_counts: Arc<RwLock<BTreeMap<StoreId, i32>>>,
 }
 
 impl Stores {
     pub(crate) fn new(infos: &[Arc<StoreInfo>]) -> Stores {
-        Stores { infos: infos.into(), backends: Arc::default() }
+        Stores { infos: infos.into(), backends: Arc::default(), partition_counts: Arc::default() }
+    }
+
+    pub(crate) fn set_partition_count(&self, store: StoreId, count: i32) {
+        self.partition_counts.write().insert(store, count);
     }
 
     /// Makes a partition of a store available to queries, or withdraws it. A global store has the partition 0.
@@ -120,6 +139,30 @@ impl<K: Data, V: Data> Query<K, V> {
         }
         Ok(found)
     }
+
+    /// Like `collect`, for the rows of one key. It fails instead of finding nothing if another instance may have them.
+    fn collect_key<T>(
+        &self,
+        key: &K,
+        read: &dyn Fn(&mut ByteStore) -> Result<Vec<T>, TaskError>,
+    ) -> Result<Vec<T>, QueryError> {
+        let count = self.stores.partition_counts.read().get(&self.info.id).copied();
+        let Some(count) = count else { return self.collect(read) };
+        let Some(partition) = key_route(&self.codecs.key, key)?.partition(count) else { return self.collect(read) };
+        // A task can open or close during the read.
+        let was_local = self.stores.has(self.info.id, partition);
+        let found = self.collect(read)?;
+        if !found.is_empty() || (was_local && self.stores.has(self.info.id, partition)) {
+            return Ok(found);
+        }
+        Err(QueryError::NotLocal { store: self.info.name.clone(), partition })
+    }
+}
+
+/// Encodes a key and hashes it as Kafka's default partitioner does. The codec may leave out a part, such as the window.
+pub(crate) fn key_route<K: Data>(serde: &Serde<K>, key: &K) -> Result<Route, TaskError> {
+    let encoded = serde.to_vec(Some(key))?;
+    Ok(Route::of_key(encoded.as_ref().map(|key| serde.codec.partition_key(key))))
 }
 
 /// Reads a key-value store.
@@ -127,7 +170,7 @@ impl<K: Data, V: Data> Query<K, V> {
 pub struct KeyValueQuery<K, V>(Query<K, V>);
 
 impl<K: Data, V: Data> KeyValueQuery<K, V> {
-    /// Returns the value of `key`. It is also `None` if another instance has the key; see
+    /// Returns the value of `key`. It fails with [`QueryError::NotLocal`] if another instance has the key; see
     /// [`Streams::locate_key`](crate::Streams::locate_key).
     pub fn get(&self, key: &K) -> Result<Option<V>, QueryError> {
         self.get_as_of(key, i64::MAX)
@@ -135,8 +178,8 @@ impl<K: Data, V: Data> KeyValueQuery<K, V> {
 
     /// Returns the value that `key` had at `timestamp`. A store that is not versioned returns the current value.
     pub fn get_as_of(&self, key: &K, timestamp: i64) -> Result<Option<V>, QueryError> {
-        // The key's partition is not computed. Every local partition is read, and only one has the key.
-        Ok(self.0.collect(&|store| self.0.codecs.get(store, key, timestamp).map(Vec::from_iter))?.pop())
+        // Every local partition is read, because the input may use another partitioner than murmur2.
+        Ok(self.0.collect_key(key, &|store| self.0.codecs.get(store, key, timestamp).map(Vec::from_iter))?.pop())
     }
 
     /// Returns the first `limit` rows in `range`, in the order of their encoded keys.
@@ -161,7 +204,7 @@ pub struct WindowQuery<K, V>(Query<K, V>);
 impl<K: Data, V: Data> WindowQuery<K, V> {
     /// Returns the windows of `key` that start in `from..=to`, earliest first.
     pub fn fetch(&self, key: &K, from: i64, to: i64) -> Result<Vec<(Windowed<K>, V)>, QueryError> {
-        self.0.collect(&|store| self.0.codecs.fetch(store, key, from, to))
+        self.0.collect_key(key, &|store| self.0.codecs.fetch(store, key, from, to))
     }
 
     /// Returns the windows of all keys that start in `from..=to`, earliest first. The times are in milliseconds.
@@ -196,6 +239,6 @@ pub struct SessionQuery<K, V>(Query<K, V>);
 impl<K: Data, V: Data> SessionQuery<K, V> {
     /// Returns the sessions of `key` that overlap `from..=to`, in the order of their ends.
     pub fn fetch(&self, key: &K, from: i64, to: i64) -> Result<Vec<(Windowed<K>, V)>, QueryError> {
-        self.0.collect(&|store| self.0.codecs.fetch(store, key, from, to))
+        self.0.collect_key(key, &|store| self.0.codecs.fetch(store, key, from, to))
     }
 }

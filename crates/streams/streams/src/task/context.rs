@@ -46,7 +46,7 @@ impl<T> Copy for Slot<T> {}
 
 /// Identifies a number that survives restarts in the commit metadata, such as an operator's stream time. It starts
 /// at -1.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock(pub usize);
 
 /// The timestamp and the headers of the current record, and the position of the input record that caused it.
@@ -116,8 +116,10 @@ pub(crate) struct Context {
     pub(super) drop_logs: DropLogs,
     /// The part of the input record that cannot be decoded, until the failure is reported.
     pub(super) failed_part: Option<RecordPart>,
-    /// Whether a timestamp that does not seem to be in milliseconds is an error instead of a warning.
-    pub(super) checks_timestamps: bool,
+    /// Whether a timestamp is accepted that does not look like milliseconds.
+    pub(super) trusts_timestamps: bool,
+    /// The topics whose records reach a join.
+    pub(super) joined_topics: Vec<TopicId>,
     pub(super) output: RecordQueue<Destination>,
     pub(super) overflow: Option<Overflow>,
     pub(super) dead_letters: Vec<DeadLetter>,
@@ -144,6 +146,7 @@ impl Context {
         // cluster, the stamps show which records came after it.
         let is_stamped = |kind| config.saves_positions && matches!(kind, &TopicKind::Repartition { .. });
         let is_stamped = plan.topics.iter().map(|topic| &topic.kind).map(is_stamped).collect();
+        let joined = plan.subtopologies.iter().flat_map(|subtopology| &subtopology.copartition_groups);
         // No record is being processed yet, so `record` is a placeholder. The plan has only the numbers of the clocks
         // and the slots, and each slot gets its value at its first use.
         Context {
@@ -164,7 +167,8 @@ impl Context {
             counters: Counters::default(),
             drop_logs: DropLogs::default(),
             failed_part: None,
-            checks_timestamps: plan.checks_timestamps,
+            trusts_timestamps: plan.trusts_timestamps,
+            joined_topics: joined.flatten().copied().collect(),
             output: RecordQueue::default(),
             overflow: None,
             dead_letters: Vec::new(),

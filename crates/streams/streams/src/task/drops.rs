@@ -8,6 +8,7 @@ use observe::RateLimitedLog;
 
 use super::{Context, Route};
 use crate::error::Flow;
+use crate::topology::TopicId;
 use crate::{BoxError, Failure, FailureKind};
 
 /// The limit for each task and each cause.
@@ -23,7 +24,6 @@ pub(super) struct DropLogs {
     null: RateLimitedLog,
     late: RateLimitedLog,
     failed: RateLimitedLog,
-    has_warned_of_unit: bool,
 }
 
 impl Context {
@@ -32,6 +32,20 @@ impl Context {
         self.counters.dropped += 1;
         self.log_drop(&self.drop_logs.null, &"dropping a record with a null key or value");
         Ok(())
+    }
+
+    /// Passes a record to the error handler because an aggregation, a table or a repartition needs its key.
+    #[cold]
+    pub fn fail_null_key(&mut self) -> Flow {
+        let problem = "the record has a null key, so the result would lack it; give it a key, filter such records out \
+            first, or let the error handler skip them";
+        self.fail(FailureKind::Process, problem.into())
+    }
+
+    /// Handles a record with a null key that a repartition topic does not keep. An inner join would find no partner for
+    /// it, so nothing is lost if one follows.
+    pub fn reject_repartition(&mut self, topic: TopicId) -> Flow {
+        if self.joined_topics.contains(&topic) { self.drop_record() } else { self.fail_null_key() }
     }
 
     /// Reports a record that an operator drops because it is late.
@@ -47,35 +61,11 @@ impl Context {
         self.log_drop(&self.drop_logs.failed, &format_args!("{action}: {failure}"));
     }
 
-    /// Fails, or warns once, if a timestamp does not seem to be in milliseconds.
-    /// Only a topology with `check_timestamps` fails.
+    /// Fails if a timestamp does not seem to be in milliseconds.
     #[inline]
-    pub fn check_timestamp(&mut self, timestamp: i64) -> Result<(), BoxError> {
+    pub fn check_timestamp(&self, timestamp: i64) -> Result<(), BoxError> {
         let is_suspect = timestamp >= MIN_MICROSECONDS || SECONDS.contains(&timestamp);
-        if is_suspect && !self.drop_logs.has_warned_of_unit { self.report_unit(timestamp) } else { Ok(()) }
-    }
-
-    /// Returns the error for a timestamp in the wrong unit if the topology checks timestamps, and otherwise logs the
-    /// warning.
-    #[cold]
-    fn report_unit(&mut self, timestamp: i64) -> Result<(), BoxError> {
-        let effect = match SECONDS.contains(&timestamp) {
-            true => "seconds, and counts as a time in 1970",
-            false => "microseconds or nanoseconds, and makes the records after it late",
-        };
-        let problem = format!("the timestamp {timestamp} looks like {effect}; convert it to milliseconds");
-        if self.checks_timestamps {
-            return Err(problem.into());
-        }
-        self.drop_logs.has_warned_of_unit = true;
-        let topic = self.record.topic.map(|topic| &**self.topic_name(topic));
-        tracing::warn!(
-            topic,
-            partition = self.partition,
-            offset = self.record.offset,
-            "{problem}, or reject such records with `check_timestamps`"
-        );
-        Ok(())
+        if is_suspect && !self.trusts_timestamps { Err(wrong_unit(timestamp)) } else { Ok(()) }
     }
 
     /// Fails if the current record is of a joined topic, and not in the partition that murmur2 gives `key`.
@@ -88,7 +78,8 @@ impl Context {
         }
         let problem = "the record is not in the partition of its key, so a join would miss it; produce with murmur2 \
             (librdkafka: partitioner=murmur2_random) and the same key bytes, or read the topic as a stream and \
-            call `repartition`; if all joined topics share another partitioner, turn off `check_partitions`";
+            call `repartition`; if all joined topics share another partitioner, call `trust_partitions` (Python: \
+            check_partitions=False)";
         // The error handler cannot skip a `fatal` error.
         Err(self.fatal(FailureKind::Process, problem.into()))
     }
@@ -107,4 +98,17 @@ impl Context {
             );
         });
     }
+}
+
+#[cold]
+fn wrong_unit(timestamp: i64) -> BoxError {
+    let effect = match SECONDS.contains(&timestamp) {
+        true => "seconds, and would count as a time in 1970",
+        false => "microseconds or nanoseconds, and would make the records after it late",
+    };
+    format!(
+        "the timestamp {timestamp} looks like {effect}; convert it to milliseconds, or if it is right, call \
+         `trust_timestamps` (Python: check_timestamps=False)"
+    )
+    .into()
 }

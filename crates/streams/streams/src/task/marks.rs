@@ -31,6 +31,8 @@ pub(crate) enum TopicUse {
     Input(usize),
     Changelog(StoreId),
     RepartitionOutput,
+    /// A source topic whose records reach the task's stores, perhaps through repartition topics.
+    SourceOfState,
 }
 
 /// Where an exactly-once commit ends in a changelog: after `records` committed records from `offset` on. The end offset

@@ -9,6 +9,8 @@ use crate::binary::{Reader, put_i64, put_sized};
 
 /// The default of `offset.metadata.max.bytes`.
 const MAX_BYTES: usize = 4096;
+/// The longest entry of a `TopicMark`, in Base64.
+const MAX_MARK_CHARS: usize = 60;
 const VERSION: u8 = 2;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -46,6 +48,11 @@ impl CommitMetadata {
             bytes <= MAX_BYTES / 4 * 3
         }));
         self.encode()
+    }
+
+    /// Whether [`encode_with`](CommitMetadata::encode_with) may have left out the mark of a topic.
+    pub fn may_lack_marks(text: &str) -> bool {
+        text.len() + MAX_MARK_CHARS > MAX_BYTES
     }
 
     /// The named numbers in the metadata of a committed offset.

@@ -43,6 +43,7 @@ mod input;
 mod limits;
 mod marks;
 mod metadata;
+mod partitioners;
 mod records;
 #[cfg(test)]
 mod tests;
@@ -57,6 +58,7 @@ use input::Input;
 pub(crate) use limits::OutputLimits;
 pub(crate) use marks::{COMPACTION_LAG, Origin, Position, Stamp, TopicMark, TopicUse};
 pub(crate) use metadata::CommitMetadata;
+pub(crate) use partitioners::GroupedInputs;
 pub use records::Headers;
 pub(crate) use records::{Destination, RecordRef, Route};
 
@@ -81,6 +83,7 @@ pub(crate) struct TaskConfig {
     pub limits: Option<Arc<OutputLimits>>,
     /// The inputs whose keys must have been partitioned by murmur2, with their partition counts.
     pub hashed_inputs: Vec<(TopicId, i32)>,
+    pub grouped_inputs: Vec<GroupedInputs>,
     pub host: Option<Arc<dyn Host>>,
     /// Once it is set, the task takes no further record.
     pub is_stopping: Arc<AtomicBool>,
@@ -206,6 +209,7 @@ impl Task {
         self.marks.iter().copied().filter_map(move |(used_as, mut mark)| {
             match used_as {
                 TopicUse::Input(other) if other != input => return None,
+                TopicUse::SourceOfState => return None,
                 TopicUse::Changelog(store) => mark.end = mark.end.max(self.cx.stores[store.0].as_ref()?.written_end),
                 _ => {}
             }
@@ -214,15 +218,20 @@ impl Task {
     }
 
     /// What the commits of an input save for the checks at the next start, the most important first.
-    /// That is the cluster, the marks, where the commit ends in each changelog, and what each store is built for.
+    /// That is the cluster, the marks, where the commit ends in each changelog, what each store is built for, and the
+    /// marks of the other source topics that the stores are built from.
     fn evidence(&self, input: usize) -> impl Iterator<Item = (String, i64)> {
         let config = &self.cx.config;
         let logged =
             self.cx.stores.iter().flatten().filter(|store| config.saves_positions && store.info.changelog.is_some());
+        let sources = self.marks.iter().filter(move |(used_as, mark)| {
+            matches!(used_as, TopicUse::SourceOfState) && self.marks(input).all(|own| own.topic != mark.topic)
+        });
         (config.origin.iter().map(Origin::entry))
             .chain(self.marks(input).map(|mark| mark.entry()))
             .chain(logged.map(|store| store.position().entry(&store.info.name)))
             .chain(self.subtopology.definitions.iter().map(Definition::entry))
+            .chain(sources.map(|(_, mark)| mark.entry()))
     }
 
     /// The offset after the last record that was added to an input.

@@ -84,7 +84,7 @@ fn stateless_operators_and_cached_counts_allocate_nothing_per_record() {
     short.merge(&long).map_values(|word| word.len() as i64).to("lengths", Str, I64);
     let grouped = lines.group_by_key(Str, Str);
     grouped.count("counts");
-    grouped.windowed_by(Windows::tumbling(Duration::from_secs(1))).count("windows");
+    grouped.windowed_by(Windows::tumbling(Duration::from_secs(1)).grace(Duration::ZERO)).count("windows");
     let mut task = start(&topology, cached());
     let mut allocations_of_round = || {
         let before = ALLOCATIONS.get();
@@ -145,7 +145,11 @@ fn backend_receives_writes_and_changelog_offset_only_after_the_commit() {
 #[test]
 fn commits_delete_expired_windows_and_versions() {
     let (windowed, versioned, period) = (Topology::new("app"), Topology::new("app"), Duration::from_millis(10));
-    windowed.stream("in", Str, Str).group_by_key(Str, Str).windowed_by(Windows::tumbling(period)).count("store");
+    windowed
+        .stream("in", Str, Str)
+        .group_by_key(Str, Str)
+        .windowed_by(Windows::tumbling(period).grace(Duration::ZERO))
+        .count("store");
     versioned.table("in", Materialized::new("store").versioned(period), Str, Str);
     for (topology, kept) in [(windowed, 2), (versioned, 3)] {
         let backend = Arc::default();
@@ -161,7 +165,7 @@ fn commits_delete_expired_windows_and_versions() {
 #[test]
 fn windows_that_expire_before_their_commit_reach_only_the_changelog() {
     let (topology, backend) = (Topology::new("app"), Arc::default());
-    let windows = Windows::tumbling(Duration::from_millis(10));
+    let windows = Windows::tumbling(Duration::from_millis(10)).grace(Duration::ZERO);
     topology.stream("in", Str, Str).group_by_key(Str, Str).windowed_by(windows).count("store");
     for (round, config) in [(0, TaskConfig::default()), (1, cached())] {
         let mut task = start_on(&topology, config, &backend);
@@ -213,7 +217,7 @@ fn calls_are_bounded_and_ordered_and_delay_the_commit() {
 #[test]
 fn a_cache_does_not_pile_up_calls_for_the_commit() {
     let topology = Topology::new("app");
-    let windows = Windows::tumbling(Duration::from_millis(1));
+    let windows = Windows::tumbling(Duration::from_millis(1)).grace(Duration::ZERO);
     let counts = topology.stream("in", Str, Str).group_by_key(Str, Str).windowed_by(windows).count("store");
     counts.updates().map_values_async(2, |_, _| std::future::pending::<Result<(), BoxError>>()).for_each(|_, _| {});
     let mut task = start(&topology, cached());
@@ -226,7 +230,8 @@ fn a_cache_does_not_pile_up_calls_for_the_commit() {
 fn plan_has_javas_internal_topics_and_copartition_groups() {
     let topology = Topology::new("app");
     let (left, right) = (topology.stream("left", Str, Str), topology.stream("right", Str, Str));
-    let options = StreamJoin::new("pairs", JoinWindows::within(Duration::from_millis(5)), Str, Str, Str);
+    let options =
+        StreamJoin::new("pairs", JoinWindows::within(Duration::from_millis(5)).grace(Duration::ZERO), Str, Str, Str);
     left.select_key_ref(|_, value| value).join(&right, options, |left, _| left.clone()).to("out", Str, Str);
     let plan = topology.plan().unwrap();
     let name = |topic: &TopicId| &*plan.topics[topic.0].name;

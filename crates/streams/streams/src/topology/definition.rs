@@ -19,8 +19,11 @@ pub(crate) struct Definition {
 }
 
 impl Definition {
-    /// The aspect whose change may be harmless, and so only causes a warning.
+    /// The aspect that identifies the aggregator's code, such as a hash of Python's bytecode.
     pub const FUNCTION: &str = "function";
+
+    /// The aspect that names what has compiled the function. It may change, and so may the function's hash with it.
+    pub const INTERPRETER: &str = "interpreter";
 
     /// The aspect that decides the configuration of the changelog.
     pub const LAYOUT: &str = "layout";
@@ -29,6 +32,15 @@ impl Definition {
     pub fn of_empty_store(mut self) -> Definition {
         self.aspects.retain(|aspect, _| aspect == Definition::LAYOUT);
         self
+    }
+
+    /// Whether nothing else is known about the store, as after [`Definition::of_empty_store`].
+    pub fn has_only_layout(&self) -> bool {
+        self.aspects.keys().all(|aspect| aspect == Definition::LAYOUT)
+    }
+
+    pub fn has_interpreter_of(&self, other: &Definition) -> bool {
+        self.aspects.get(Definition::INTERPRETER) == other.aspects.get(Definition::INTERPRETER)
     }
 
     pub fn set(&mut self, aspect: &str, value: &str) {

@@ -94,6 +94,8 @@ pub(super) struct Node {
     pub parents: Vec<NodeId>,
     /// Whether the topics that reach this node must have the same number of partitions.
     pub is_join: bool,
+    /// Whether all records of a key must reach this node in the same task.
+    pub groups_keys: bool,
     pub stores: Vec<StoreId>,
     pub reads: Vec<(TopicId, Arc<dyn Source>)>,
     pub writes: Option<TopicId>,
@@ -128,10 +130,10 @@ pub(super) struct Graph {
     pub problems: Vec<String>,
     /// Set when the topology starts. Any later change panics.
     pub is_frozen: bool,
-    /// Whether a record of a joined topic stops the application if its key belongs in another partition.
-    pub checks_partitions: bool,
-    /// Whether a record goes to the error handler if its timestamp does not look like milliseconds.
-    pub checks_timestamps: bool,
+    /// Whether a record is accepted in a partition that its key does not belong in.
+    pub trusts_partitions: bool,
+    /// Whether a timestamp is accepted that does not look like milliseconds.
+    pub trusts_timestamps: bool,
     /// What each store is built for, such as its operator and codecs, by the name of the store.
     pub definitions: BTreeMap<String, Definition>,
 }

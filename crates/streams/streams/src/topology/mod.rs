@@ -44,17 +44,34 @@ impl Topology {
         Topology(Arc::new(Mutex::new(Graph { application_id: application_id.into(), ..Graph::default() })))
     }
 
-    /// Stops the application at a record of a joined topic that is not in the partition that Kafka's default
-    /// partitioner gives its key. Without this call, only topics that are joined with a repartition topic are checked,
-    /// because the others may share another partitioner.
-    pub fn check_partitions(&self) {
-        self.edit().checks_partitions = true;
+    /// Turns off the checks that each record is in the partition of its key. Call it only if all producers of the
+    /// joined and the grouped topics share one partitioner.
+    ///
+    /// By default, a joined topic must be partitioned by murmur2, as by Java's producer. A topic that is aggregated by
+    /// its own key may use CRC-32 or FNV-1a instead. A join with a repartition topic is always checked.
+    pub fn trust_partitions(&self) {
+        self.edit().trusts_partitions = true;
     }
 
-    /// Passes a record to the error handler if its timestamp looks like seconds, microseconds or nanoseconds: if it is
-    /// between 12 January and 16 February 1970, or after the year 5000. By default, each task warns of the first one.
+    /// Accepts timestamps that look like seconds, microseconds or nanoseconds: those between 12 January and 16 February
+    /// 1970, and after the year 5000. By default, such a record goes to the error handler.
+    pub fn trust_timestamps(&self) {
+        self.edit().trusts_timestamps = true;
+    }
+
+    /// Undoes [`trust_partitions`](Topology::trust_partitions).
+    pub fn check_partitions(&self) {
+        self.edit().trusts_partitions = false;
+    }
+
+    /// Undoes [`trust_timestamps`](Topology::trust_timestamps).
     pub fn check_timestamps(&self) {
-        self.edit().checks_timestamps = true;
+        self.edit().trusts_timestamps = false;
+    }
+
+    /// Returns whether the topology has a store other than those of global tables.
+    pub fn has_state(&self) -> bool {
+        self.0.lock().stores.iter().any(|store| !store.is_global)
     }
 
     /// Returns the application id.
@@ -117,6 +134,11 @@ impl Topology {
         let node = self.add_node(kind, parents);
         self.edit().nodes[node.0].is_join = true;
         node
+    }
+
+    /// Records that `node` needs all records of a key in one task.
+    pub(crate) fn require_grouped_keys(&self, node: NodeId) {
+        self.edit().nodes[node.0].groups_keys = true;
     }
 
     pub(crate) fn add_parent(&self, node: NodeId, parent: NodeId) {

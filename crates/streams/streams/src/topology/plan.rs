@@ -1,10 +1,12 @@
 //! Validates a topology and splits it into sub-topologies, from which tasks are created.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use vltava_client::murmur2;
+
 use super::Definition;
-use super::graph::{Graph, Hook, HookFn, NodeId, PrepareFn, Source, Topic, TopicId};
+use super::graph::{Graph, Hook, HookFn, NodeId, PrepareFn, Source, Topic, TopicId, TopicKind};
 use crate::TopologyError;
 use crate::codec::Fetch;
 use crate::store::{StoreId, StoreInfo};
@@ -27,10 +29,12 @@ pub(crate) struct Plan {
     pub slots: usize,
     /// The number of clocks in all sub-topologies.
     pub clocks: usize,
-    /// Whether a record of a joined topic must be in the partition that the default partitioner gives its key.
-    pub checks_partitions: bool,
-    /// Whether a timestamp that does not seem to be in milliseconds is an error instead of a warning.
-    pub checks_timestamps: bool,
+    /// Whether a record is accepted in a partition that its key does not belong in.
+    pub trusts_partitions: bool,
+    /// Whether a timestamp is accepted that does not look like milliseconds.
+    pub trusts_timestamps: bool,
+    /// For each topic that a task writes, including changelogs: the task's inputs whose records reach it.
+    inputs: BTreeMap<TopicId, BTreeSet<TopicId>>,
     codecs: Vec<PrepareFn>,
 }
 
@@ -42,6 +46,8 @@ pub(crate) struct Subtopology {
     pub sinks: BTreeSet<TopicId>,
     /// Disjoint sets of sources that must have the same number of partitions.
     pub copartition_groups: Vec<BTreeSet<TopicId>>,
+    /// The sets of sources that are aggregated by their own keys, each with the clock of its `GroupedInputs`.
+    pub grouped_sources: Vec<(BTreeSet<TopicId>, Clock)>,
     /// The stores that each task has its own copy of.
     pub stores: BTreeSet<StoreId>,
     /// The definitions of the stores whose content outlives a restart.
@@ -56,9 +62,19 @@ impl Plan {
     pub(super) fn new(graph: &Graph) -> Plan {
         let mut subtopologies = Vec::new();
         let mut globals = Vec::new();
+        let mut clocks = graph.clocks.len();
         for nodes in graph.components() {
+            let mut subtopology = Subtopology::new(graph, &nodes);
+            for sources in grouped_sources(graph, &nodes) {
+                // Commits save the clock under this name, so it depends only on the names of the topics.
+                let names: BTreeSet<&str> = sources.iter().map(|topic| &*graph.topics[topic.0].name).collect();
+                let name = format!("%{:08x}", murmur2(Vec::from_iter(names).join(",").as_bytes()));
+                subtopology.clocks.push((Clock(clocks), name));
+                subtopology.grouped_sources.push((sources, Clock(clocks)));
+                clocks += 1;
+            }
             let list = if graph.nodes[nodes[0].0].is_global() { &mut globals } else { &mut subtopologies };
-            list.push(Arc::new(Subtopology::new(graph, &nodes)));
+            list.push(Arc::new(subtopology));
         }
         let topics = graph.topics.clone();
         let stores = graph.stores.clone();
@@ -69,11 +85,26 @@ impl Plan {
             subtopologies,
             globals,
             slots: graph.slots,
-            clocks: graph.clocks.len(),
-            checks_partitions: graph.checks_partitions,
-            checks_timestamps: graph.checks_timestamps,
+            clocks,
+            trusts_partitions: graph.trusts_partitions,
+            trusts_timestamps: graph.trusts_timestamps,
+            inputs: inputs_by_written_topic(graph),
             codecs,
         }
+    }
+
+    /// The topics whose records reach a written topic within one task.
+    pub fn inputs_of(&self, written: TopicId) -> impl Iterator<Item = TopicId> {
+        self.inputs.get(&written).into_iter().flatten().copied()
+    }
+
+    /// The names of the source topics whose records reach a written topic, also through repartition topics.
+    pub fn sources_of(&self, written: TopicId) -> BTreeSet<&str> {
+        let sources = |input: TopicId| match self.topics[input.0].kind {
+            TopicKind::External => BTreeSet::from([&*self.topics[input.0].name]),
+            _ => self.sources_of(input),
+        };
+        self.inputs_of(written).flat_map(sources).collect()
     }
 
     /// Returns the work that the codecs need done before any task processes a record.
@@ -102,12 +133,31 @@ impl Subtopology {
             sources: nodes().flat_map(|node| node.reads.iter().cloned()).collect(),
             sinks: nodes().filter_map(|node| node.writes).collect(),
             copartition_groups: copartition_groups(graph, ids),
+            grouped_sources: Vec::new(),
             stores,
             definitions,
             clocks: clocks.map(|(index, (_, name))| (Clock(index), name.clone())).collect(),
             hooks,
         }
     }
+}
+
+fn inputs_by_written_topic(graph: &Graph) -> BTreeMap<TopicId, BTreeSet<TopicId>> {
+    let mut inputs = BTreeMap::<_, BTreeSet<_>>::new();
+    for (index, node) in graph.nodes.iter().enumerate() {
+        let changelogs = node.stores.iter().filter_map(|store| graph.stores[store.0].changelog);
+        for written in changelogs.chain(node.writes) {
+            inputs.entry(written).or_default().extend(graph.source_topics(NodeId(index)));
+        }
+    }
+    inputs
+}
+
+/// The sets of topics that reach an aggregation, if another program has partitioned one of them.
+fn grouped_sources(graph: &Graph, nodes: &[NodeId]) -> BTreeSet<BTreeSet<TopicId>> {
+    let aggregations = nodes.iter().filter(|node| graph.nodes[node.0].groups_keys && !graph.trusts_partitions);
+    let is_external = |topic: &TopicId| graph.topics[topic.0].kind == TopicKind::External;
+    aggregations.map(|node| graph.source_topics(*node)).filter(|sources| sources.iter().any(is_external)).collect()
 }
 
 /// The sets of topics that must have the same partition count, because they reach the same join.

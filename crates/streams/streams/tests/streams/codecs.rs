@@ -208,7 +208,11 @@ fn dropped_records_are_counted_and_logged_at_a_limited_rate() {
     let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(file.try_clone().unwrap()).finish();
     let _guard = tracing::subscriber::set_default(subscriber);
     let topology = Topology::new("app");
-    topology.stream("in", Opt(Str), Str).group_by_key(Str, Str).windowed_by(Windows::tumbling(ms(10))).count("counts");
+    topology
+        .stream("in", Opt(Str), Str)
+        .group_by_key(Str, Str)
+        .windowed_by(Windows::tumbling(ms(10)).grace(ms(0)))
+        .count("counts");
     let options = TestOptions::default().error_handler(ErrorHandler::skip());
     let mut driver = TestDriver::with_options(&topology, options).unwrap();
     (0..50).for_each(|_| send(&mut driver, "in", "a=x@100 a=x@0 -=x@100 a=-@100"));

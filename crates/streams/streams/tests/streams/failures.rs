@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use vltava_streams::codec::{Codec, CodecError, Fetch, Field, Str};
+use vltava_streams::codec::{Codec, CodecError, Fetch, Field, Opt, Str};
 use vltava_streams::testing::{RawRecord, TestDriver, TestOptions};
 use vltava_streams::{ErrorHandler, Topology};
 
@@ -100,4 +100,24 @@ fn codec_is_prepared_and_can_pause_its_task() {
     assert_eq!(registry.0.load(Relaxed), 1);
     send(&mut driver, "in", "a=xyz@0 b=x@1");
     assert_eq!((read(&mut driver, "out").as_str(), registry.0.load(Relaxed)), ("a=xyz@0 b=x@1", 3));
+}
+
+#[test]
+fn null_key_fails_where_a_result_would_lack_the_record() {
+    let keyless = |topology: &Topology| topology.stream::<Option<String>, String>("in", Opt(Str), Str);
+    let fails = |build: &dyn Fn(&Topology)| {
+        let topology = Topology::new("app");
+        build(&topology);
+        let sent = TestDriver::new(&topology).unwrap().send_raw(RawRecord::new("in", None, Some(b"v"), 0));
+        sent.inspect_err(|error| assert!(error.to_string().contains("has a null key"), "{error}")).is_err()
+    };
+    assert!(fails(&|t| drop(t.table::<String, String>("in", "rows", Str, Str))));
+    assert!(fails(&|t| drop(keyless(t).group_by_key::<Option<String>>(Opt(Str), Str).count("counts"))));
+    assert!(fails(&|t| drop(keyless(t).repartition("moved", Opt(Str), Str))));
+
+    assert!(!fails(&|t| drop(keyless(t).group_by_key::<String>(Str, Str).count("counts"))));
+    assert!(!fails(&|t| {
+        let rows = t.table::<String, String>("rows", "rows", Str, Str);
+        drop(keyless(t).repartition("moved", Opt(Str), Str).join_table(&rows, |_, _| 0));
+    }));
 }

@@ -147,12 +147,17 @@ fn processor_is_closed_once_with_its_task() {
 }
 
 #[test]
-fn checked_timestamps_must_look_like_milliseconds() {
-    let topology = Topology::new("app");
-    topology.check_timestamps();
-    topology.stream::<String, String>("in", Str, Str).to("out", Str, Str);
-    let skipping = TestOptions::default().error_handler(ErrorHandler::skip());
-    let mut driver = TestDriver::with_options(&topology, skipping).unwrap();
-    send(&mut driver, "in", "a=s@1767225600 a=us@1767225600000000 a=ms@1767225600000");
-    assert_eq!(read(&mut driver, "out"), "a=ms@1767225600000");
+fn timestamps_must_look_like_milliseconds_unless_they_are_trusted() {
+    let records = "a=s@1767225600 a=us@1767225600000000 a=ms@1767225600000";
+    for (is_trusted, expected) in [(false, "a=ms@1767225600000"), (true, records)] {
+        let topology = Topology::new("app");
+        if is_trusted {
+            topology.trust_timestamps();
+        }
+        topology.stream::<String, String>("in", Str, Str).to("out", Str, Str);
+        let skipping = TestOptions::default().error_handler(ErrorHandler::skip());
+        let mut driver = TestDriver::with_options(&topology, skipping).unwrap();
+        send(&mut driver, "in", records);
+        assert_eq!(read(&mut driver, "out"), expected);
+    }
 }

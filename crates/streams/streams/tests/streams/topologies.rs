@@ -1,7 +1,7 @@
 //! Descriptions of topologies, and the mistakes that validation finds.
 
 use vltava_streams::codec::{I64, Ignore, Str};
-use vltava_streams::{JoinGrace, Materialized, Suppress, Topology, Windows};
+use vltava_streams::{JoinGrace, JoinWindows, Materialized, StreamJoin, Suppress, Topology, Windows};
 
 use crate::ms;
 
@@ -58,9 +58,16 @@ fn mistakes_are_reported_with_their_remedy() {
     check("topic in is read twice", &|t| drop((table(t, "in"), grouped(t))));
     check("store loose is not connected", &|t| drop(t.key_value_store("loose", Str, Str)));
     check("two topologies", &|t| drop(table(t, "a").join(&table(&Topology::new("other"), "b"), |_, _| 0)));
-    check("the size must be at least 1 ms", &|t| drop(grouped(t).windowed_by(Windows::tumbling(ms(0))).count("c")));
+    check("the size must be at least 1 ms", &|t| {
+        drop(grouped(t).windowed_by(Windows::tumbling(ms(0)).grace(ms(0))).count("c"))
+    });
+    check("call `grace`", &|t| drop(grouped(t).windowed_by(Windows::tumbling(ms(10))).count("c")));
+    check("call `grace`", &|t| {
+        let stream = t.stream::<String, String>("in", Str, Str);
+        drop(stream.join(&stream, StreamJoin::new("pairs", JoinWindows::within(ms(1)), Str, Str, Str), |_, _| 0));
+    });
     check("use at least 10 ms", &|t| {
-        grouped(t).windowed_by(Windows::tumbling(ms(10))).count(Materialized::new("c").retention(ms(9)));
+        grouped(t).windowed_by(Windows::tumbling(ms(10)).grace(ms(0))).count(Materialized::new("c").retention(ms(9)));
     });
     check("call `materialize(store, codec)` before it", &|t| {
         table(t, "a").map_values(String::len).suppress("held", Suppress::until_time_limit(ms(1)));

@@ -49,7 +49,7 @@ fn late_records_have_their_own_stream_after_a_restart_too() {
 fn final_results_survive_a_jump_in_time_with_default_retention() {
     let topology = Topology::new("app");
     let grouped = topology.stream("in", Str, Str).group_by_key(Str, Str);
-    write(&grouped.windowed_by(Windows::session(ms(10)).emit_on_close()).count("counts"));
+    write(&grouped.windowed_by(Windows::session(ms(10)).grace(ms(0)).emit_on_close()).count("counts"));
     let mut driver = TestDriver::new(&topology).unwrap();
     send(&mut driver, "in", "a=x@5 b=x@15");
     assert_eq!(read(&mut driver, "out"), "");
@@ -72,8 +72,10 @@ fn windows_and_sessions_can_be_queried() {
     let topology = Topology::new("app");
     let grouped = topology.stream("in", Str, Str).group_by_key(Str, Str);
     let retained = |name| Materialized::new(name).retention(ms(1000));
-    grouped.windowed_by(Windows::tumbling(ms(100))).count(retained("windows"));
-    grouped.windowed_by(Windows::session(ms(20))).reduce(retained("sessions"), |text, more| text.push_str(more));
+    grouped.windowed_by(Windows::tumbling(ms(100)).grace(ms(0))).count(retained("windows"));
+    grouped
+        .windowed_by(Windows::session(ms(20)).grace(ms(0)))
+        .reduce(retained("sessions"), |text, more| text.push_str(more));
     let mut driver = TestDriver::with_options(&topology, TestOptions::default().partitions(3)).unwrap();
     send(&mut driver, "in", "a=x@10 a=y@20 ab=z@30 a=z@150");
     let window = |key: &str, start, end| Windowed { key: key.to_owned(), start, end };

@@ -47,8 +47,8 @@ const MAX_BACKOFF_MS: u64 = 1000;
 pub(super) enum Outcome {
     /// The topics fit the offsets.
     Done,
-    /// No rollback applies. The application is not exactly-once or reads its own output, the commits have no positions
-    /// and stamps, or a topic is missing or lacks so much that the other checks report it.
+    /// No rollback applies. The application is not exactly-once, or the other checks decide: a topic or a commit is
+    /// missing, a topic lacks records, or another program has moved the offsets.
     Unknown,
     /// Nothing was written, for this reason.
     Impossible(String),
@@ -97,8 +97,11 @@ pub(super) async fn run(instance: &Instance) -> Result<Outcome, Fault> {
     // a rollback could not make the state exact.
     let reads_own_output =
         sinks.any(|topic| instance.plan.topics[topic.0].kind == TopicKind::External && is_read(*topic));
-    if !instance.config.is_exactly_once() || reads_own_output {
+    if !instance.config.is_exactly_once() {
         return Ok(Outcome::Unknown);
+    }
+    if reads_own_output {
+        return Ok(Outcome::Impossible("the application reads its own output, whose repeats would count".to_owned()));
     }
 
     let mut failing_since = None;
@@ -212,7 +215,9 @@ async fn plan<'a>(
     let mut stamps = BTreeMap::new();
     for input in tasks.iter().flat_map(|(.., inputs)| inputs) {
         let commit = commits.get(input).ok_or(Obstacle::Unknown)?;
-        let stamp = Stamp::read(&commit.metadata).ok_or(Obstacle::Unknown)?;
+        let stamp = Stamp::read(&commit.metadata).ok_or_else(|| {
+            Obstacle::Impossible(format!("the offset of {input} was not committed with exactly-once processing"))
+        })?;
         let saved = saved_offset(&commit.metadata).ok_or(Obstacle::Unknown)?;
         // The group's offset may be ahead of the one that the task saved. That is harmless if only transaction markers
         // lie between: an earlier version moved an idle group past them when it switched clusters. An offset that has

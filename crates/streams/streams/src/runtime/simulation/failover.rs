@@ -13,6 +13,7 @@ use vltava_client::{AdminConfig, IsolationLevel, TopicPartition};
 use super::process::{Dice, Process};
 use super::workload::{self, OUTPUTS};
 use super::{Admin, MACHINES, Simulation};
+use crate::codec::Str;
 use crate::runtime::Guarantee;
 use crate::runtime::instance::Instance;
 use crate::runtime::rollback::{self, Outcome};
@@ -199,6 +200,28 @@ fn rollback_is_rejected_if_the_log_cleaner_has_removed_a_later_tombstone() {
         let (outcome, has_written) = simulation.roll_back().await;
         assert!(matches!(&outcome, Outcome::Impossible(cause) if cause.contains("may have had")), "{outcome:?}");
         assert!(!has_written);
+    });
+}
+
+#[test]
+fn rollback_is_rejected_after_at_least_once_commits_or_if_the_output_is_read_again() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    LocalSet::new().block_on(&runtime, async {
+        let mut simulation =
+            Simulation::new(workload::topology().plan().unwrap(), Guarantee::AtLeastOnce, Dice::new(0));
+        simulation.change_cluster();
+        simulation.recover().await;
+        simulation.kill_all().await;
+        simulation.change_cluster();
+        simulation.config.guarantee = Guarantee::ExactlyOnce;
+        let (outcome, _) = simulation.roll_back().await;
+        assert!(matches!(&outcome, Outcome::Impossible(cause) if cause.contains("not committed with")), "{outcome:?}");
+
+        let topology = workload::topology();
+        topology.stream::<String, String>(OUTPUTS[0], Str, Str).for_each(|_, _| {});
+        simulation.plan = topology.plan().unwrap();
+        let (outcome, _) = simulation.roll_back().await;
+        assert!(matches!(&outcome, Outcome::Impossible(cause) if cause.contains("its own output")), "{outcome:?}");
     });
 }
 

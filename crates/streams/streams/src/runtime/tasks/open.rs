@@ -16,15 +16,15 @@ use vltava_client::{CommittedOffset, TopicPartition};
 
 use super::Tasks;
 use crate::data::millis;
-use crate::runtime::TaskState;
 use crate::runtime::error::Fault;
 use crate::runtime::hosted::{Changelog, Hosted};
 use crate::runtime::instance::Instance;
 use crate::runtime::lost_state::{Commits, Survey};
 use crate::runtime::storage::NO_ORIGIN;
 use crate::runtime::topics::{self, Ranges, Topics};
+use crate::runtime::{TaskState, lost_input};
 use crate::store::{CLUSTER_KEY, DEFINITION_KEY};
-use crate::task::{InputOffset, Task, TaskConfig};
+use crate::task::{GroupedInputs, InputOffset, Task, TaskConfig};
 use crate::topology::{TopicId, TopicKind};
 
 impl Tasks {
@@ -110,19 +110,25 @@ impl Tasks {
         // changelogs.
         let is_internal = |topic: &TopicId| plan.topics[topic.0].kind != TopicKind::External;
         // For these inputs, the task checks that each key is in the partition that murmur2 gives it. A repartition
-        // topic uses that partitioner, so a topic that is joined with one must too. `checks_partitions` extends the
-        // check to all joined topics.
+        // topic uses that partitioner, so a topic that is joined with one is checked even if the application trusts its
+        // partitions.
         let hashed = subtopology
             .copartition_groups
             .iter()
-            .filter(|group| plan.checks_partitions || group.iter().any(is_internal))
+            .filter(|group| !plan.trusts_partitions || group.iter().any(is_internal))
             .flatten()
             .filter(|topic| !is_internal(topic));
+        let grouped = subtopology.grouped_sources.iter().filter_map(|(sources, ruled_out)| {
+            // Topics that are merged before an aggregation must all send a key to the same task.
+            let partitions = sources.iter().filter_map(|topic| info(*topic)).map(|topic| topic.partitions).max()?;
+            (partitions > 1).then(|| GroupedInputs { topics: sources.clone(), partitions, ruled_out: *ruled_out })
+        });
         // `limits` says what the output topics accept. `host` lets an embedding interpreter take its lock around a run
         // of records. `origin` identifies the cluster, and each commit saves it. With `saves_positions`, commits also
         // save the changelogs' positions, which only transactions keep exact, and their lowest `min.compaction.lag.ms`.
         let options = TaskConfig {
             hashed_inputs: hashed.filter_map(|topic| Some((*topic, info(*topic)?.partitions))).collect(),
+            grouped_inputs: grouped.collect(),
             cache_bytes: config.cache_bytes,
             max_idle_ms,
             error_handler: config.error_handler.clone(),
@@ -192,6 +198,7 @@ impl Tasks {
         // `check_topics` compares these ids with the cluster's.
         let described = &subtopologies[id.subtopology];
         let names = topics::names(described).chain(described.repartition_sink_topics.iter().cloned());
+        let names = names.chain(lost_input::sources_of_state(plan, id.subtopology).into_iter().map(str::to_owned));
         hosted.topic_ids = names.filter_map(|name| topics.get(&name).map(|topic| (name, topic.id))).collect();
         Ok(hosted)
     }

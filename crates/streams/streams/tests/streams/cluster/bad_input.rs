@@ -119,3 +119,21 @@ async fn a_rejected_result_among_many_of_one_record_stops_the_instance_without_a
         assert!(error.contains("MESSAGE_TOO_LARGE"), "{error}");
     }
 }
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn records_of_an_aborted_transaction_are_not_processed() {
+    simulate();
+    let app = App::new().await;
+    app.create(&[("in", 1), ("out", 1)]).await;
+    let config = ProducerConfig { transactional_id: Some(app.topic("writer")), ..ProducerConfig::new(&*app.servers) };
+    let (producer, topic, one) = (Producer::new(config).unwrap(), app.topic("in"), 1_i64.to_be_bytes());
+    producer.init_transactions().await.unwrap();
+    producer.begin_transaction().unwrap();
+    producer.send(ProducerRecord::to(&topic).key("k").value(&one)).await.unwrap().await.unwrap();
+    producer.abort_transaction().await.unwrap();
+    app.produce("in", &[("k", &2_i64.to_be_bytes(), 0)]).await;
+
+    let streams = Streams::start(copy(&app, 0), app.default_config("a")).await.unwrap();
+    assert_eq!(copied(&app, 1).await, [2]);
+    streams.close().await.unwrap();
+}

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use super::*;
+use vltava_client::OffsetSpec;
 use vltava_streams::testing::{TestDriver, TestTopic};
 
 const ROUNDS: usize = 6;
@@ -132,4 +133,38 @@ async fn corruption_that_a_query_finds_rebuilds_the_store() {
     eventually_eq("the store has the counts again", async || stored(&streams), Some(totals(&lines))).await;
     streams.close().await.unwrap();
     assert!(streams.metrics().restored >= lines.len() as u64);
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn crash_before_a_commit_counts_nothing_twice_by_default() {
+    simulate();
+    let app = App::new().await;
+    app.create(&[("lines", 1)]).await;
+    let start = async |interval| {
+        let topology = Topology::new(&app.id);
+        let lines = topology.stream::<String, String>(app.topic("lines"), Str, Str);
+        lines.group_by_key(Str, Str).count("counts");
+        let mut config = app.default_config("a").commit_interval(interval);
+        config.cache_bytes = 0;
+        Streams::start(topology, config).await.unwrap()
+    };
+    let streams = start(Duration::from_mins(10)).await;
+    app.produce_lines(&["x"]).await;
+    eventually_eq("the first record is committed", async || stored(&streams), Some(totals(&["x"]))).await;
+    let changelog = [(TopicPartition::new(app.topic("counts-changelog").as_str(), 0), OffsetSpec::Latest)];
+    let end = async || {
+        let mut ends = app.admin().list_offsets(changelog.clone(), IsolationLevel::ReadUncommitted).await;
+        ends.pop_first().unwrap().1.unwrap().offset
+    };
+    // The marker of the first transaction must not be taken for the second record.
+    app.read("counts-changelog", |records| records.len() == 1).await;
+    let before = end().await;
+    app.produce_lines(&["x"]).await;
+    eventually("the changelog is ahead of the commit", async || end().await > before).await;
+    streams.abort().await;
+
+    app.produce_lines(&["y"]).await;
+    let streams = start(Duration::from_millis(50)).await;
+    eventually_eq("the counts are exact", async || stored(&streams), Some(totals(&["x x y"]))).await;
+    streams.close().await.unwrap();
 }

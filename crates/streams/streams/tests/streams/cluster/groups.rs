@@ -1,7 +1,7 @@
 //! Both group protocols: a word count, scaling out, standbys, routing and failover.
 
 use super::*;
-use vltava_streams::State;
+use vltava_streams::{QueryError, State};
 
 async fn counts_words_and_restarts(app: App, protocol: GroupProtocol) {
     app.create(&[("lines", 3), ("totals", 2)]).await;
@@ -80,6 +80,11 @@ async fn scales_out_and_fails_over(protocol: GroupProtocol) {
         })
     })
     .await;
+    for word in expected.keys().map(String::as_str).chain(["absent"]).map(str::to_owned) {
+        let found = b.stores().key_value::<String, i64>("counts").unwrap().get(&word);
+        let is_local = b.locate_key("counts", &word).unwrap().is_local;
+        assert_eq!(matches!(found, Err(QueryError::NotLocal { .. })), !is_local, "{word}: {found:?}");
+    }
     assert_eq!(b.hosts("counts").unwrap(), ["a.invalid:80", "b.invalid:80"]);
     assert_eq!(tasks(&a, TaskState::Standby) + tasks(&b, TaskState::Standby), 4);
 

@@ -4,6 +4,7 @@
 mod bad_input;
 mod failures;
 mod groups;
+mod partitioners;
 mod processing;
 mod role;
 mod schemas;
@@ -104,8 +105,13 @@ impl App {
         outcomes.into_values().map(|outcome| outcome.map(drop)).collect()
     }
 
-    /// The configuration of the instance with this name.
+    /// The configuration of the instance with this name, without transactions.
     fn config(&self, instance: &str) -> StreamsConfig {
+        self.default_config(instance).at_least_once()
+    }
+
+    /// The same with the default guarantee.
+    fn default_config(&self, instance: &str) -> StreamsConfig {
         let mut config = StreamsConfig::new(self.servers.as_str()).state_dir(self.directory.path().join(instance));
         config.consumer.heartbeat_interval = Duration::from_millis(100);
         config.consumer.fetch_max_wait = Duration::from_millis(50);

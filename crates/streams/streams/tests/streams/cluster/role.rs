@@ -1,7 +1,7 @@
 //! The ACLs of the roles `streams` and `producer` are enough for an application.
 
 use terminal::roles::{self, Role, Scope};
-use vltava_client::{ClientConfig, OffsetSpec};
+use vltava_client::{AclResourceType, ClientConfig, OffsetSpec};
 
 use super::*;
 
@@ -47,6 +47,30 @@ async fn an_exactly_once_application_runs_with_its_role() {
         .await;
         streams.close().await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn application_without_a_transactional_acl_is_given_both_remedies() {
+    let super_users = [("super.users", "User:ANONYMOUS")];
+    let broker = TestBroker::secured_with(&[&BROKER_SETTINGS[..], &super_users].concat()).await;
+    let app = App::on(broker.address().to_string());
+    app.create(&[("lines", 1), ("totals", 1)]).await;
+    let scope = Scope { topics: vec![app.topic("lines")], groups: vec![app.id.clone()], ..Scope::default() };
+    let mut acls = roles::acls(&[Role::Streams], "User:alice", &scope).unwrap();
+    acls.retain(|acl| acl.kind != AclResourceType::TransactionalId);
+    app.admin().create_acls(acls).await.into_values().for_each(Result::unwrap);
+
+    let mut config = app.default_config("a");
+    config.consumer.client = alice(&broker);
+    config.producer.client = alice(&broker);
+    let streams = Streams::start(app.word_count("counts".into()), config.clone()).await.unwrap();
+    let error = failure(&streams).await.to_string();
+    assert!(error.contains("the role `streams`") && error.contains("=at_least_once"), "{error}");
+
+    let streams = Streams::start(app.word_count("counts".into()), config.at_least_once()).await.unwrap();
+    app.produce_lines(&["x"]).await;
+    app.expect_totals(&["x"]).await;
+    streams.close().await.unwrap();
 }
 
 fn alice(broker: &TestBroker) -> ClientConfig {

@@ -122,8 +122,10 @@ async fn changed_store_fails_the_start_on_a_new_machine_until_a_remedy_is_applie
     simulate();
     let app = App::with_line().await;
     app.count(app.config("a"), "x x y").await;
-    let windowed: Aggregate = |words| drop(words.windowed_by(Windows::tumbling(MINUTE)).count("counts"));
-    let longer: Aggregate = |words| drop(words.windowed_by(Windows::tumbling(MINUTE * 5)).count("counts"));
+    let windowed: Aggregate =
+        |words| drop(words.windowed_by(Windows::tumbling(MINUTE).grace(Duration::ZERO)).count("counts"));
+    let longer: Aggregate =
+        |words| drop(words.windowed_by(Windows::tumbling(MINUTE * 5).grace(Duration::ZERO)).count("counts"));
     let renamed: Aggregate = |words| drop(words.count("totals"));
     let changes: [(Aggregate, &str); 4] = [
         (windowed, "store counts was built with layout `key-value`, but now has `window`"),
@@ -173,7 +175,8 @@ async fn empty_store_may_change_all_but_its_layout() {
     app.create(&[("lines", 1)]).await;
     app.run(|words| drop(words.count("totals")), app.config("a")).await;
     app.run(SUM, app.config("a")).await;
-    let windowed: Aggregate = |words| drop(words.windowed_by(Windows::tumbling(MINUTE)).count("counts"));
+    let windowed: Aggregate =
+        |words| drop(words.windowed_by(Windows::tumbling(MINUTE).grace(Duration::ZERO)).count("counts"));
     assert!(app.error(windowed, app.config("a")).await.to_string().contains("layout `key-value`"));
     app.produce_lines(&["x x y"]).await;
     app.count(app.config("a"), "x x y").await;
@@ -263,4 +266,44 @@ async fn application_continues_in_another_cluster_only_if_its_topics_fit_the_off
     copy.expect_stop(copy.exact("a", LostState::Stop), "is newer than the committed offsets").await;
     copy.count(copy.exact("a", LostState::Accept), "x x y y y y").await;
     copy.count(copy.exact("a", LostState::Stop), "x x y y y y").await;
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn reset_or_expired_offsets_beside_old_state_stop_the_application() {
+    simulate();
+    for (reset, problem) in [("lines", "lines were reset"), ("", "have expired or were reset")] {
+        let app = App::with_line().await;
+        app.count(app.default_config("a"), "x x y").await;
+        let chosen = app.commits().await.into_iter().filter(|(input, _)| input.topic.ends_with(reset));
+        let rewound = |(input, commit): (TopicPartition, CommittedOffset)| {
+            let offset = if input.topic.ends_with("lines") { 0 } else { commit.offset };
+            (input, CommittedOffset::new(offset))
+        };
+        app.commit(chosen.map(rewound).collect()).await;
+        app.expect_stop(app.default_config("new"), problem).await;
+        app.count(app.exact("a", LostState::Accept), "x x y x x y").await;
+        app.count(app.default_config("a"), "x x y x x y").await;
+    }
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn new_store_fails_the_start_only_if_it_has_missed_input() {
+    simulate();
+    let app = App::with_line().await;
+    app.count(app.default_config("a"), "x x y").await;
+    let beside: Aggregate = |words| drop((words.count("counts"), words.count("more")));
+    let behind: Aggregate = |words| {
+        let counts = words.count("counts").updates();
+        counts.group_by(Str, I64, |_, count| count.to_string()).count("more");
+    };
+    for aggregate in [beside, behind] {
+        let error = app.start(aggregate, app.default_config("a")).await.unwrap_err();
+        assert!(matches!(&error, StreamsError::ChangedStore(text) if text.contains("more is new")), "{error}");
+    }
+
+    app.create(&[("rows", 1)]).await;
+    let topology = app.word_count("counts".into());
+    topology.table::<String, String>(&app.topic("rows"), "table", Str, Str);
+    let streams = Streams::start(topology, app.default_config("a")).await.unwrap();
+    streams.run_until(streams.running()).await.unwrap();
 }

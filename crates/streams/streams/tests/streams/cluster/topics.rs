@@ -170,9 +170,13 @@ async fn rewritten_changelogs_of_all_layouts_have_their_former_records() {
     let grouped = lines.group_by_key(Str, Str);
     grouped.count("counts").suppress("held", Suppress::until_time_limit(hour));
     grouped.count(Materialized::new("versions").versioned(hour));
-    grouped.windowed_by(Windows::tumbling(hour)).count("windows");
-    grouped.windowed_by(Windows::session(hour)).count("sessions");
-    let _ = lines.join(&lines, StreamJoin::new("a", JoinWindows::within(hour), Str, Str, Str), |it, _| it.clone());
+    grouped.windowed_by(Windows::tumbling(hour).grace(Duration::ZERO)).count("windows");
+    grouped.windowed_by(Windows::session(hour).grace(Duration::ZERO)).count("sessions");
+    let _ = lines.join(
+        &lines,
+        StreamJoin::new("a", JoinWindows::within(hour).grace(Duration::ZERO), Str, Str, Str),
+        |it, _| it.clone(),
+    );
     let mut runs = [Vec::new(), Vec::new()];
     for records in &mut runs {
         let mut config = app.config("a").exactly_once();
@@ -192,27 +196,50 @@ async fn rewritten_changelogs_of_all_layouts_have_their_former_records() {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn input_deleted_before_it_is_read_is_counted() {
+async fn input_deleted_before_it_is_read_is_skipped_only_with_consent() {
     simulate();
     let (app, streams) = App::counting().await;
     streams.close().await.unwrap();
     app.produce_lines(&["gone", "gone", "z"]).await;
     let before = [(TopicPartition::new(app.topic("lines").as_str(), 0), 3)];
     assert!(app.admin().delete_records(before).await.values().all(Result::is_ok));
-    let streams = app.start_counting("a", LostState::Stop).await;
+    expect_loss(&app.start_counting("a", LostState::Stop).await, "deleted before they were processed").await;
+    let streams = app.start_counting("a", LostState::Accept).await;
     expect(&streams, "x x y z").await;
     streams.close().await.unwrap();
     assert_eq!(streams.metrics().missed, 2);
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
-async fn recreated_input_is_read_from_its_start() {
+async fn recreated_input_is_added_to_the_state_only_with_consent() {
     simulate();
     let (app, streams) = App::counting().await;
     app.delete("lines").await;
     app.create(&[("lines", 1)]).await;
+    expect_loss(&streams, "lines was recreated").await;
     app.produce_lines(&["first", "second"]).await;
-    eventually("no record is skipped", async || stored(&streams).is_some_and(|counts| counts.len() == 4)).await;
+    expect_loss(&app.start_counting("new", LostState::Stop).await, "lines was recreated").await;
+    for action in [LostState::Accept, LostState::Stop] {
+        let streams = app.start_counting("a", action).await;
+        expect(&streams, "x x y first second").await;
+        streams.close().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn application_without_state_reads_a_recreated_input_from_its_start() {
+    simulate();
+    let app = App::new().await;
+    app.create(&[("lines", 1), ("out", 1)]).await;
+    app.produce_lines(&["a", "b", "c"]).await;
+    let topology = Topology::new(&app.id);
+    topology.stream::<String, String>(app.topic("lines"), Str, Str).to(&app.topic("out"), Str, Str);
+    let streams = Streams::start(topology, app.default_config("a")).await.unwrap();
+    app.read("out", |records| records.len() == 3).await;
+    app.delete("lines").await;
+    app.create(&[("lines", 1)]).await;
+    app.produce_lines(&["new"]).await;
+    app.read("out", |records| records.iter().any(|record| text(record.value.as_deref()) == "new")).await;
     streams.close().await.unwrap();
 }
 
