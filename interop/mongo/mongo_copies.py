@@ -247,7 +247,7 @@ def replaced_collection_is_reported_whatever_the_pipeline_hides(rig: Rig) -> Non
     shop.prices.insert_one({})
     changes = {"pipeline": "[{$match: {operationType: 'insert', 'ns.coll': 'prices'}}]"}
     sources = {"one": {}, "one-filtered": changes, "whole": {"collection": ""},
-               "whole-filtered": changes | {"collection": ""}}
+               "whole-filtered": changes | {"collection": ""}, "stopped": {"connector.class": "mongodb-source"}}
     for name, keys in sources.items():
         rig.source(name, "prices", dict(keys))
     shop.unrelated.insert_one({})
@@ -257,6 +257,10 @@ def replaced_collection_is_reported_whatever_the_pipeline_hides(rig: Rig) -> Non
     for name in sources:
         rig.wait_for_status(name, "shop.prices (replaced)")
         expect("unrelated (replaced)" not in rig.status(name), rig.status(name))
+    rig.wait_for_status("stopped", "continues after `vltava connect dismiss stopped`")
+    rig.worker.call("DELETE", "/connectors/stopped/differences")
+    shop.prices.insert_one({"after": "the dismissal"})
+    wait_for("the next event", lambda: "the dismissal" in str(rig.values("stopped", 1)))
 
 
 def bad_records_stop_the_task_or_go_to_the_queue(rig: Rig) -> None:

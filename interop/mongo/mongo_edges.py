@@ -16,6 +16,8 @@ from mongo.mongo_server import DEPRECATED, PACKAGE, STRINGS, offset, raw, replic
 TOLERANT = {"errors.tolerance": "all"}
 EXACT_SINK = {"connector.class": "mongodb-sink", **TOLERANT}
 MODE = "inexact.copy.handling.mode"
+BY_WHOLE_KEY = {"document.id.strategy": f"{PACKAGE}.sink.processor.id.strategy.FullKeyStrategy",
+                "delete.on.null.values": True}
 
 
 def new_oplog_is_a_gap(rig: Rig) -> None:
@@ -88,7 +90,8 @@ def unusual_documents_are_kept_or_reported(rig: Rig) -> None:
 
 def changed_value_warns_or_stops_the_source(rig: Rig) -> None:
     """The first event has nothing that changes, except the server's own timestamp and session id."""
-    inferred = {"output.format.value": "schema", "output.schema.infer.value": True}
+    # The worker's string converter would drop the milliseconds of an event's time.
+    inferred = {"output.format.value": "schema", "output.schema.infer.value": True, "value.converter": "json"}
     cases: list[tuple[str, dict[str, object], dict[str, object]]] = [
         ("value (NaN)", {"v": -float("nan")}, {}), ("value (NaN)", {"v": bson.Decimal128("sNaN")}, {}),
         ("key (NaN)", {"_id": -float("nan")}, {"output.format.value": "bson"}),
@@ -127,6 +130,12 @@ def dotted_name_is_reported(rig: Rig) -> None:
     rig.wait_for_status("expanded-sink", "name has a dot")
     expect("nested field" not in rig.status("expanded-sink"), "a warning about a path that is not ambiguous")
 
+    rig.mongo.client.shop.dotted.insert_one({"a.b": 1})
+    rig.source("dotted", "dotted", COPY | DOCUMENTS)
+    updates = {"writemodel.strategy": f"{PACKAGE}.sink.writemodel.strategy.UpdateOneTimestampsStrategy"}
+    rig.sink("dotted", EXACT_SINK | updates)
+    rig.wait_for_status("dotted-sink", f"replace the document instead. To accept this, set `{MODE}=warn`")
+
 
 def wrong_sink_configuration_is_reported(rig: Rig) -> None:
     rig.mongo.client.shop.wrong.insert_one({"_id": None, "tenant": 1, "home": {"city": "x"}})
@@ -139,6 +148,7 @@ def wrong_sink_configuration_is_reported(rig: Rig) -> None:
         ("null", {}, "written to one document"),
         ("wildcard", partial | {"value.projection.list": "*"}, "home.**"),
         ("exact-null", {**EXACT_SINK}, MODE),
+        ("exact-id", EXACT_SINK | BY_WHOLE_KEY, "its tombstone would miss it"),
         ("partial", partial | {"value.projection.list": "tenant,home"}, "home.**")]
     for name, keys, _ in cases:
         rig.sink(name, keys | {"topics": "wrong"})

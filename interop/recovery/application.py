@@ -53,7 +53,7 @@ class Application:
         self.queue.install(nodes, topic_configs)
 
     @contextmanager
-    def running(self, nodes: Cluster) -> Iterator[None]:
+    def running(self, nodes: Cluster, after_loss: bool = False) -> Iterator[None]:
         """Runs the worker and the Streams job. Only the first start creates the connectors."""
         self.starts += 1
         worker = Server(f"{nodes.name}-worker-{self.starts}", self.folder)
@@ -68,6 +68,8 @@ class Application:
         with worker, closing(job.spawn()):
             for name in CONNECTORS if self.starts == 1 else ():
                 create_connector(worker.address, name)
+            if after_loss:
+                accept_loss(worker.address)
             yield
             # After the loss of their cluster, the programs are killed.
             if nodes.brokers[0].process:
@@ -147,3 +149,14 @@ def create_connector(address: str, name: str) -> None:
             return True
 
     wait_for(f"the connector {name}", put)
+
+
+def accept_loss(address: str) -> None:
+    """The source waits until a user dismisses the difference."""
+    request = urllib.request.Request(f"http://{address}/connectors/lines/differences", method="DELETE")
+
+    def dismiss() -> bool:
+        with urllib.request.urlopen(request, timeout=TIMEOUT_SECONDS) as response:
+            return "cluster (loss)" in json.load(response)["dismissed"]
+
+    wait_for("the source's report of the loss", dismiss)

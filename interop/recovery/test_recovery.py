@@ -77,9 +77,9 @@ def promotion(application, nodes, shell, step):
         printed.result()
 
 
-def check(application, nodes):
+def check(application, nodes, after_loss=False):
     application.queue.check(nodes)
-    with application.running(nodes):
+    with application.running(nodes, after_loss):
         application.check_pipeline(nodes)
 
 
@@ -111,7 +111,7 @@ def test_restore(folder):
         wait_for("the registry", lambda: application.queue.stored(nodes), transient=(CheckError,))
         assert application.queue.done().keys() <= application.queue.stored(nodes).keys(), "committed jobs are lost"
         application.queue.note_loss(nodes)
-        check(application, nodes)
+        check(application, nodes, after_loss=True)
         assert "cluster (loss)" in vltava(nodes, "consume connect-offsets --json"), "the source has stored a difference"
 
 
@@ -163,7 +163,7 @@ def test_failover_and_the_way_back(folder):
             assert "words-counts-changelog: the Streams state can be newer" in printed
             queue.note_loss(standby)
             survivors = queue.stored(standby)
-            check(application, standby)
+            check(application, standby, after_loss=True)
             shell.run(pages.accept)
 
             node.start()

@@ -219,6 +219,9 @@ impl PartialEq for Config {
 impl Eq for Config {}
 
 impl Config {
+    /// A connector that defines this key lets the worker enforce an exact copy, unless its value is `warn`.
+    pub const INEXACT_MODE: &str = "inexact.copy.handling.mode";
+
     /// Checks `properties` against the definitions, and returns all errors.
     pub fn parse(keys: &[Key], properties: &Properties) -> Result<Config, Vec<ConfigError>> {
         let mut values = properties.clone();

@@ -14,6 +14,11 @@ pub trait Observer: Send + Sync {
     /// See [`Warnings::copy_differs`](crate::Warnings::copy_differs).
     fn copy_differs(&self, key: &str, table: Option<&str>, message: &str);
 
+    /// See [`Warnings::stop_at_difference`](crate::Warnings::stop_at_difference).
+    fn stop_at_difference(&self, key: &str, message: &str) {
+        self.copy_differs(key, None, message);
+    }
+
     /// See [`Warnings::copied_again`](crate::Warnings::copied_again).
     fn copied_again(&self, table: &str, requested_ms: i64);
 

@@ -79,6 +79,19 @@ impl Warnings {
         }
     }
 
+    /// Like [`copy_differs`](Warnings::copy_differs), for a difference that nothing repairs automatically. If the
+    /// connector's [`INEXACT_MODE`](crate::Config::INEXACT_MODE) is set and not `warn`, the worker also pauses all its
+    /// tasks after their current calls, until a user dismisses the difference. So report each event only once.
+    ///
+    /// Without an [`Observer`], this is a warning that ends with `(needs a dismissal)`.
+    #[cold]
+    pub fn stop_at_difference(&self, key: &str, message: impl Display) {
+        match self.observer() {
+            Some(observer) => observer.stop_at_difference(key, &message.to_string()),
+            None => self.warn(key, format_args!("{message} (needs a dismissal)")),
+        }
+    }
+
     /// Reports that a snapshot has read all rows of `table`. It ends the differences from before its request, whose time
     /// is in milliseconds since 1970.
     pub fn copied_again(&self, table: &str, requested_ms: i64) {

@@ -6,7 +6,7 @@ use std::fmt::Display;
 
 use connect_api::{Config, Error, Key, KeyType, Result};
 
-const MODE: &str = "inexact.copy.handling.mode";
+const MODE: &str = Config::INEXACT_MODE;
 
 /// The default is `fail` under the short names. The original's configurations run unchanged, with warnings.
 pub fn key(short_names: &[&str]) -> Key {
@@ -25,6 +25,11 @@ pub fn is_strict(config: &Config) -> bool {
 
 pub fn failure(subject: impl Display, message: impl Display) -> Error {
     Error::fatal(format!("{subject}: {message}. To accept this, set `{MODE}=warn`"))
+}
+
+/// For a value that would change. `errors.tolerance` decides whether the record stops the task.
+pub fn bad_record(message: impl Display) -> Error {
+    Error::data(format!("{message}. To accept this, set `{MODE}=warn`"))
 }
 
 /// Stops the task, or warns once for each subject.

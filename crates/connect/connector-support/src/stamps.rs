@@ -69,13 +69,11 @@ impl Stamps {
             let subject = format!("{target} (replaced)");
             let message = "it was deleted or restored, and may lack the records before the sink's offsets; to write them \
                 again, stop the connector and reset its offsets";
-            // The target may still be complete, so only `inexact.copy.handling.mode=strict` stops the task.
+            // The target may still be complete, so only `inexact.copy.handling.mode=strict` allows no dismissal.
             if inexact::is_strict(config) {
                 return Err(inexact::failure(subject, message));
             }
-            // The worker shows that the target may differ from the topic, until a user dismisses the report. `None`
-            // says that no new snapshot of a captured database table can repair this.
-            config.warnings().copy_differs(&subject, None, message);
+            config.warnings().stop_at_difference(&subject, message);
         }
         insert(&mut self.ids, target, id);
         Ok(())

@@ -1,21 +1,34 @@
-//! Reports the changes that a converter makes to values, in the log and in the task's status.
+//! Rejects the changes that a converter makes to values, or reports them in the log and in the task's status.
 
 use std::collections::HashSet;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use connect_api::{Config, Converter, Data, Encoded, RawHeader, Result, Step, Value, Warnings};
+use connect_api::{Config, Converter, Data, Encoded, Error, RawHeader, Result, Step, Value, Warnings};
 use formats::data::{Loss, Losses};
 
-/// The converter, with a warning for the first change of each kind. `null_setting` is the setting that keeps the
-/// converter from replacing a null by its field's default, if there is one.
+/// The worker sets these two flags on the converters of a connector that must copy exactly. With the first, a change
+/// makes its record a bad one. The second exempts the defaults with which the user has asked to replace nulls.
+pub(crate) const REJECTS_LOSSES: &str = "vltava.rejects.losses";
+pub(crate) const ACCEPTS_DEFAULTS: &str = "vltava.accepts.defaults";
+
+/// The converter, with an error for each change, or a warning for the first of each kind. `null_setting` is the setting
+/// that keeps the converter from replacing a null by its field's default, if there is one.
 pub(super) fn reporting(
     config: &Config,
     null_setting: Option<Setting>,
     inner: impl Converter + 'static,
 ) -> Box<dyn Converter> {
     let warnings = config.warnings().clone();
-    Box::new(Reporting { inner, null_setting, warnings, reported: Losses::default(), differing: HashSet::new() })
+    Box::new(Reporting {
+        inner,
+        null_setting,
+        rejects_losses: config.flag(REJECTS_LOSSES),
+        accepts_defaults: config.flag(ACCEPTS_DEFAULTS),
+        warnings,
+        reported: Losses::default(),
+        differing: HashSet::new(),
+    })
 }
 
 /// Further topics get no check. The worker merges a connector's differences of one kind well below this number.
@@ -27,6 +40,8 @@ type Setting = (&'static str, bool);
 struct Reporting<C> {
     inner: C,
     null_setting: Option<Setting>,
+    rejects_losses: bool,
+    accepts_defaults: bool,
     warnings: Warnings,
     /// The kinds of changes that have had their warning.
     reported: Losses,
@@ -40,6 +55,11 @@ impl<C> Reporting<C> {
         // `Losses::of` runs the closure, and collects the kinds of changes that it has noted.
         let (result, losses) = Losses::of(|| convert(&mut self.inner));
         let converted = result?;
+        if !losses.is_empty()
+            && let Some(loss) = losses.clone().find(|loss| self.rejects(*loss))
+        {
+            return Err(self.error(loss));
+        }
         let has_replaced_null = !losses.is_empty() && losses.clone().any(|loss| matches!(loss, Loss::NullToDefault));
         // `merge` returns the kinds that were not reported before.
         for loss in self.reported.merge(losses) {
@@ -85,14 +105,36 @@ impl<C> Reporting<C> {
         self.warnings.copy_differs(&format!("{topic} (null)"), None, message);
     }
 
-    /// Warns of one kind of change, under the key of the setting that avoids it if there is one.
-    fn report(&self, topic: &str, loss: Loss) {
-        let setting = match loss {
+    fn rejects(&self, loss: Loss) -> bool {
+        match loss {
+            // Many programs print a float64 with 17 digits, and the shorter form is the same float64.
+            Loss::Shortened => false,
+            Loss::NullToDefault if self.accepts_defaults => false,
+            _ => self.rejects_losses,
+        }
+    }
+
+    #[cold]
+    fn error(&self, loss: Loss) -> Error {
+        let remedy = match self.setting_against(loss) {
+            Some((key, value)) => format!("Set `{key}={value}` on the converter"),
+            None => "Use a converter and a schema that hold the value".to_owned(),
+        };
+        let mode = Config::INEXACT_MODE;
+        Error::data(format!("{loss}. {remedy}, or accept the change with `{mode}=warn` on the connector"))
+    }
+
+    fn setting_against(&self, loss: Loss) -> Option<Setting> {
+        match loss {
             Loss::NullToDefault => self.null_setting,
             Loss::NullToZero => Some(("optional.for.nullables", true)),
             _ => None,
-        };
-        match setting {
+        }
+    }
+
+    /// Warns of one kind of change, under the key of the setting that avoids it if there is one.
+    fn report(&self, topic: &str, loss: Loss) {
+        match self.setting_against(loss) {
             Some((key, value)) => self.warnings.warn(
                 key,
                 format_args!(

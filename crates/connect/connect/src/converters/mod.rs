@@ -3,7 +3,7 @@
 mod binary;
 pub(crate) mod header;
 mod json;
-mod losses;
+pub(crate) mod losses;
 pub(crate) mod registry;
 mod string;
 

@@ -28,6 +28,9 @@ pub(crate) struct Difference {
     /// The times of the first and the last event.
     pub since_ms: i64,
     pub last_ms: i64,
+    /// The connector's tasks wait until a user dismisses it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stops: bool,
 }
 
 /// What a task has reported and not stored yet.
@@ -53,8 +56,10 @@ pub(crate) fn add(all: &mut BTreeMap<String, Difference>, mut key: String, mut n
     }
     let last_ms = new.last_ms;
     let is_repairable = new.table.is_some();
+    let stops = new.stops;
     let known = all.entry(key).or_insert(new);
     known.last_ms = known.last_ms.max(last_ms);
+    known.stops |= stops;
     // Once an event cannot be repaired by a snapshot, the entry stays so. For example, the table has been dropped since
     // the first event.
     known.table.take_if(|_| !is_repairable);
@@ -76,6 +81,11 @@ impl Differences {
             Some((partition.get("key")?.as_str()?.to_owned(), difference))
         });
         entries.collect()
+    }
+
+    /// Reads the store to its end.
+    pub async fn refresh(&self) -> Result<()> {
+        self.0.refresh().await
     }
 
     /// Applies a task's updates, and writes the entries that have changed.
@@ -139,6 +149,7 @@ mod tests {
             task: 0,
             since_ms: time_ms,
             last_ms: time_ms,
+            stops: false,
         };
         (format!("{table} (truncate)"), difference)
     }

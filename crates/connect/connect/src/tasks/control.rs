@@ -28,6 +28,10 @@ pub(super) struct Control {
     pub difference_log: RateLimitedLog,
     /// Whether the control plane wants the task to run, pause or stop.
     targets: watch::Receiver<Target>,
+    /// Whether the connector's `inexact.copy.handling.mode` lets differences stop the task.
+    pub is_exact: AtomicBool,
+    /// The difference whose dismissal the task waits for, as its key and its message.
+    pub stopped_by: watch::Sender<Option<String>>,
     status: Mutex<TaskStatus>,
     /// Wakes `report_details`.
     details_changed: Notify,
@@ -47,6 +51,8 @@ impl Control {
             monitor,
             difference_log: RateLimitedLog::new(),
             targets,
+            is_exact: false.into(),
+            stopped_by: watch::Sender::new(None),
             status: Mutex::default(),
             details_changed: Notify::new(),
             has_records_to_repeat: false.into(),
@@ -64,22 +70,34 @@ impl Control {
     }
 
     pub fn target(&self) -> Target {
-        *self.targets.borrow()
+        let requested = *self.targets.borrow();
+        if requested == Target::Run && self.stopped_by.borrow().is_some() { Target::AwaitDismissal } else { requested }
     }
 
-    /// Waits for a target that meets `condition`. If the task's handle is gone, the result is `Stop`.
-    async fn wait_for(&self, condition: impl Fn(&Target) -> bool) -> Target {
-        self.targets.clone().wait_for(condition).await.unwrap_or(Target::Stop)
-    }
-
-    /// Waits for a target other than `current`.
+    /// Waits for a target other than `current`. If the task's handle is gone, the result is `Stop`.
     pub async fn changed(&self, current: Target) -> Target {
-        self.wait_for(|target| *target != current).await
+        let mut targets = self.targets.clone();
+        targets.mark_unchanged();
+        let mut stopped_by = self.stopped_by.subscribe();
+        loop {
+            let target = self.target();
+            if target != current {
+                return target;
+            }
+            tokio::select! {
+                biased;
+                changed = targets.changed() => if changed.is_err() {
+                    return Target::Stop;
+                },
+                _ = stopped_by.changed() => {}
+            }
+        }
     }
 
     /// Waits for a request to stop the task.
     pub async fn stopped(&self) {
-        self.wait_for(|target| *target == Target::Stop).await;
+        // An error means that the task's handle is gone.
+        let _ = self.targets.clone().wait_for(|target| *target == Target::Stop).await;
     }
 
     /// Sleeps. Returns false as soon as the task receives a request to stop.

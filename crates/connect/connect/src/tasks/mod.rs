@@ -10,6 +10,7 @@
 //! | What does a source do after a restore or a failover? | `offsets.rs` |
 //! | When are a sink's offsets committed? | `sink.rs` |
 //! | How is a failed task restarted? | `restart.rs` |
+//! | What does `inexact.copy.handling.mode` change in the worker? | `exact_copy.rs`, `dismissal.rs` |
 //! | When does a task raise a condition? | `monitor.rs`, `observer.rs`, `leaders.rs`, `skips.rs` |
 //! | How does the topic of a captured table keep its rows? | `table_topics.rs` |
 //! | What notices a missing or recreated topic? | `output_topics.rs` for a source, `subscription.rs` for a sink |
@@ -17,7 +18,9 @@
 mod at_least_once;
 mod control;
 mod denial;
+mod dismissal;
 mod errors;
+mod exact_copy;
 mod exactly_once;
 mod host;
 mod inherited_secret;
@@ -32,6 +35,7 @@ pub(crate) mod pipeline;
 mod restart;
 mod sender;
 mod settings;
+mod shared_group;
 mod sink;
 mod skips;
 mod source;
@@ -144,7 +148,15 @@ pub(crate) trait TaskOwner: Send + Sync {
 enum Target {
     Run,
     Pause,
+    /// A pause that a difference has caused, while the control plane wants `Run`. See [`dismissal`].
+    AwaitDismissal,
     Stop,
+}
+
+impl Target {
+    fn pauses(self) -> bool {
+        matches!(self, Target::Pause | Target::AwaitDismissal)
+    }
 }
 
 /// A task that runs, and restarts after failures, until it is stopped. Dropping the handle aborts it.

@@ -187,6 +187,13 @@ impl Monitor {
         self.updated.notify_one();
     }
 
+    /// The key and the message of a difference that stops the connector, whether it is stored yet or not.
+    pub fn stopping_difference(&self) -> Option<(String, String)> {
+        let unstored = self.updates.lock().added.clone();
+        let found = unstored.into_iter().chain(self.differences.all()).find(|(_, difference)| difference.stops);
+        found.map(|(key, difference)| (key, difference.message))
+    }
+
     /// Stores the reported differences. This must precede each commit of offsets, because after the commit a restarted
     /// task would not detect them again.
     pub async fn store_differences(&self) -> Result<()> {

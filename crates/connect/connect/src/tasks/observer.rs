@@ -66,16 +66,10 @@ impl Drop for Series {
     }
 }
 
-impl Observer for Control {
-    /// Begins a series. The plug-in calls the listener with each error, and drops it when the series ends.
-    fn retrying(self: Arc<Self>, operation: &'static str, is_background: bool) -> RetryListener {
-        let mut series = Series { control: self, operation, stall: Stall::default(), has_detail: false };
-        Box::new(move |error| if is_background { series.failed_in_background(error) } else { series.failed(error) })
-    }
-
+impl Control {
     /// Logs a reason why the copy differs from its source, and queues it for the offset store. A snapshot of `table`
     /// repairs it.
-    fn copy_differs(&self, key: &str, table: Option<&str>, message: &str) {
+    fn add_difference(&self, key: &str, table: Option<&str>, message: &str, stops: bool) {
         let shorten = |text: &str| text[..text.floor_char_boundary(MAX_WARNING_BYTES)].to_owned();
         let key = shorten(key);
         let message = shorten(&self.owner.scrub(message));
@@ -86,12 +80,30 @@ impl Observer for Control {
         self.difference_log.log(clock().monotonic(), |left_out| {
             tracing::warn!(connector, task, key, warning = message, left_out, "the copy differs from its source");
         });
-        let new = Difference { table: table.map(shorten), message, task, since_ms: now_ms, last_ms: now_ms };
+        let new = Difference { table: table.map(shorten), message, task, since_ms: now_ms, last_ms: now_ms, stops };
         self.monitor.update_differences(|updates| {
             // The new event supersedes a repair that has not been stored yet.
             updates.resolved.remove(&key);
             differences::add(&mut updates.added, key, new);
         });
+    }
+}
+
+impl Observer for Control {
+    /// Begins a series. The plug-in calls the listener with each error, and drops it when the series ends.
+    fn retrying(self: Arc<Self>, operation: &'static str, is_background: bool) -> RetryListener {
+        let mut series = Series { control: self, operation, stall: Stall::default(), has_detail: false };
+        Box::new(move |error| if is_background { series.failed_in_background(error) } else { series.failed(error) })
+    }
+
+    fn copy_differs(&self, key: &str, table: Option<&str>, message: &str) {
+        let stops = false;
+        self.add_difference(key, table, message, stops);
+    }
+
+    fn stop_at_difference(&self, key: &str, message: &str) {
+        self.add_difference(key, None, message, self.requires_exact_copy());
+        self.look_for_stop();
     }
 
     /// Ends the difference with this key, because the copy has been repaired.

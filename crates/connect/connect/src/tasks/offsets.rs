@@ -37,9 +37,7 @@ impl Start {
         if has_offsets {
             let message = "a restore or a failover of the cluster may have lost the last records before its offsets; to \
                 write them again, stop the connector, and move its offsets back or reset them";
-            // With a table here, a snapshot of that table would repair the difference.
-            let table_to_read_again = None;
-            self.control.copy_differs(LOSS_KEY, table_to_read_again, message);
+            self.control.stop_at_difference(LOSS_KEY, message);
             self.control.monitor.store_differences().await?;
         }
         // The loss becomes known last, so that a crash before this point cannot lose the difference.

@@ -48,6 +48,8 @@ pub(super) struct OutputTopics {
     control: Arc<Control>,
     /// How long an acknowledgement may take before the task is stalled.
     stall_timeout: Duration,
+    /// Whether the plug-in deals with a topic that has lost its records. Otherwise a user must.
+    plugin_repairs: bool,
     /// When this run last had a record for each topic.
     used: Mutex<BTreeMap<String, Instant>>,
     needs_check: Notify,
@@ -66,13 +68,20 @@ struct DeclaredTables {
 }
 
 impl OutputTopics {
-    pub fn new(admin: Admin, prober: Admin, control: Arc<Control>, stall_timeout: Duration) -> OutputTopics {
+    pub fn new(
+        admin: Admin,
+        prober: Admin,
+        control: Arc<Control>,
+        stall_timeout: Duration,
+        plugin_repairs: bool,
+    ) -> OutputTopics {
         let needs_check = Notify::new();
         OutputTopics {
             admin,
             prober,
             control,
             stall_timeout,
+            plugin_repairs,
             used: Mutex::default(),
             needs_check,
             recreated: Mutex::default(),
@@ -109,8 +118,12 @@ impl OutputTopics {
 
     /// Reports that a topic may lack records that the source has written, so that the plug-in can write them again.
     pub fn report_lost_records(&self, topic: &str, message: &str) {
-        // `None` means that the worker knows no table whose snapshot would repair the topic.
-        self.control.copy_differs(&difference_key(topic), None, message);
+        if self.plugin_repairs {
+            // `None` means that the worker knows no table whose snapshot would repair the topic.
+            self.control.copy_differs(&difference_key(topic), None, message);
+        } else {
+            self.control.stop_at_difference(&difference_key(topic), message);
+        }
         self.recreated.lock().insert(topic.to_owned());
     }
 

@@ -9,8 +9,8 @@ use connect_api::{
     KeyType, Predicate, Properties, RawHeader, Record, Role, Step, Text, Transform, Value, Verdict, read,
 };
 
-use super::TaskSettings;
 use super::settings::with_prefix;
+use super::{TaskSettings, exact_copy, find_connector};
 use crate::plugins::Plugins;
 
 const JSON_CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
@@ -123,11 +123,13 @@ struct Codec {
 
 impl Codec {
     /// As in Apache's worker, a connector's `key.converter.*` applies only together with its `key.converter`.
+    /// `exact_direction` is the connector's type, if it must copy exactly.
     fn new(
         settings: &TaskSettings,
         plugins: &Plugins,
         role: Role,
         connector: &Properties,
+        exact_direction: Option<ConnectorType>,
     ) -> Result<Codec, Vec<ConfigError>> {
         let key = converter_key(role);
         let is_own = connector.get(key).is_some_and(|class| !class.trim().is_empty());
@@ -150,6 +152,10 @@ impl Codec {
         }
         let class =
             properties.entry(key.to_owned()).or_insert_with(|| settings.converter(key).to_owned()).trim().into();
+        // The default converter of headers guesses their types from text, and most sinks do not write them.
+        if let Some(direction) = exact_direction.filter(|_| role != Role::Header) {
+            exact_copy::configure_converter(&mut properties, key, direction);
+        }
         Ok(Codec { converter: plugins.converter(key, role, &properties)?, role, class, buffer: Vec::new() })
     }
 
@@ -305,10 +311,21 @@ impl Pipeline {
         plugins: &Plugins,
         properties: &Properties,
     ) -> Result<Pipeline, Vec<ConfigError>> {
+        let connector = find_connector(plugins, properties).ok();
+        let exact = connector.filter(|connector| exact_copy::is_required(&**connector, properties));
+        let exact_direction = exact.map(|connector| connector.connector_type());
+        let mut properties = properties.clone();
+        if exact_direction.is_some() {
+            exact_copy::configure_transforms(&mut properties);
+        }
+        let properties = &properties;
+
         // Without key definitions, nothing is validated. This only wraps the properties for `list` and `text`.
         let config = Config::parse(&[], properties)?;
         let mut errors = Vec::new();
-        let codec = |role| Codec::new(settings, plugins, role, properties).map_err(|found| errors.extend(found));
+        let codec = |role| {
+            Codec::new(settings, plugins, role, properties, exact_direction).map_err(|found| errors.extend(found))
+        };
         let codecs = [Role::Key, Role::Value, Role::Header].map(codec);
 
         for key in ["transforms", "predicates"] {

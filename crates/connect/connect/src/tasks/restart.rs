@@ -81,6 +81,7 @@ pub(super) async fn supervise(
         () = control.report_details() => {}
         () = control.monitor.keep_storing_differences() => {}
         never = control.monitor.keep_following_stalls() => match never {},
+        never = control.keep_following_differences() => match never {},
         never = super::skips::keep_judging(&control) => match never {},
         () = running => {}
     }
@@ -116,7 +117,8 @@ async fn run_with_restarts(environment: &Arc<TaskEnvironment>, spec: &TaskSpec, 
                 control.changed(Target::Pause).await;
                 continue;
             }
-            Target::Run => {}
+            // The plug-in starts before the dismissal, so that this also covers the events that it finds again.
+            Target::Run | Target::AwaitDismissal => {}
         }
 
         if is_restart {
@@ -307,6 +309,7 @@ async fn start(
     // The plug-in's warnings go to the status, and its retries and differences to the task's monitor.
     config.warnings().forward(move |key, message| reporter.warn(&name, task, key, message));
     config.warnings().observe(control.clone());
+    control.set_requires_exact_copy(super::exact_copy::is_required(&*connector, &properties));
 
     let context = ConnectorContext::new(&spec.connector, config, environment.files.clone());
     let start = Start { environment: environment.clone(), spec, common, connector, context, control: control.clone() };

@@ -25,6 +25,7 @@ use super::errors::{Attempts, BadRecord, ErrorHandler, Remedy};
 use super::host::{Services, Start};
 use super::pipeline::{Failure, Pipeline};
 use super::restart::catch_panic;
+use super::shared_group::SharedGroup;
 use super::subscription::{Progress, Watch};
 use super::topics::ActiveTopics;
 use super::{Client, Target, TaskState};
@@ -77,7 +78,7 @@ pub(super) struct Sink {
     /// A `Stall` has the failures of one operation since its last success. The monitor reports those that last.
     failed_polls: Stall,
     failed_commits: Stall,
-    /// When `put` is repeated after a retriable error.
+    /// When `put` is repeated after a retriable error, or is called for a batch that has waited for a dismissal.
     retry_at: Option<Instant>,
     /// When the task wants a call of `put` without records.
     wake_at: Option<Instant>,
@@ -109,6 +110,8 @@ impl Sink {
         // The pipeline is the task's converters and transforms.
         let pipeline = start.pipeline()?;
         let consumer_config = settings.consumer_config(&start.spec, &start.environment.plugins)?;
+        let client_id = consumer_config.client.client_id.clone();
+        let session_timeout = consumer_config.session_timeout;
         let mut consumer = Consumer::new(consumer_config).map_err(Error::fatal)?;
         // This registers the consumer, so that the worker reports its traffic.
         settings.clients.add(ClientKind::Consumer, consumer.admin().traffic());
@@ -119,7 +122,7 @@ impl Sink {
         // The task can request commits of its own. They go through this channel, because the loop owns the consumer.
         let (commits, requests) = mpsc::channel(1);
         let group = consumer.group_metadata().map(|metadata| metadata.group_id).unwrap_or_default();
-        let services = Services::Sink { commits, admin: consumer.admin().clone(), group };
+        let services = Services::Sink { commits, admin: consumer.admin().clone(), group: group.clone() };
         let Task::Sink(task) = start.task(errors.clone(), services).await? else {
             return Err(Error::fatal("the sink connector started a source task"));
         };
@@ -160,6 +163,13 @@ impl Sink {
                 control: control.clone(),
             };
             watches.spawn(watch.run());
+            // A configured client id is the same for all tasks.
+            if !properties.contains_key("client.id") {
+                let admin = consumer.admin().clone();
+                watches.spawn(
+                    SharedGroup { admin, group, client_id, session_timeout, warnings: warnings.clone() }.watch(),
+                );
+            }
         }
 
         Ok(Sink {
@@ -210,7 +220,7 @@ impl Sink {
         let mut target = Target::Run;
         loop {
             // No records are fetched during a pause, or while a batch waits for its retry.
-            self.hold(target == Target::Pause || self.retry_at.is_some());
+            self.hold(target.pauses() || self.retry_at.is_some());
             let put_at = self.retry_at.or(self.wake_at).filter(|_| target == Target::Run);
             let timeout = if self.failed_polls.is_failing() { RECOVERY_POLL_TIMEOUT } else { POLL_TIMEOUT };
             // The poll comes last, so that a steady flow of records delays no rebalance, stop or commit.
@@ -253,11 +263,11 @@ impl Sink {
     async fn follow(&mut self, target: Target) -> Result<()> {
         match target {
             Target::Run => self.control.set_state(TaskState::Running),
-            Target::Pause => {
+            Target::Pause | Target::AwaitDismissal => {
                 self.commit().await?;
                 // A paused task retries nothing, so it does not count as stalled.
                 self.attempts.stall.succeeded();
-                self.control.set_state(TaskState::Paused);
+                self.control.report_pause(target);
             }
             Target::Stop => {
                 self.commit().await?;
@@ -375,12 +385,11 @@ impl Sink {
         for (partition, offset, count) in self.member.consumer.take_skipped() {
             let reason = "the records were deleted before the sink read them; raise the topic's retention";
             self.errors.skipped(&format_args!("{partition} at offset {offset}"), count, reason);
-            // Users set the offset 0 to read all records that are left, so that gap does not mean that the copy
-            // differs.
-            if offset > 0 {
+            // Users set the offset 0 to read all records that are left, so that gap may be harmless. But the sink
+            // commits the offset 0 too.
+            if offset > 0 || self.control.requires_exact_copy() {
                 let message = format_args!("{partition} from offset {offset}: {reason}");
-                // `None`: no snapshot of a table can repair this.
-                self.warnings.copy_differs(&format!("{} (gap)", partition.topic), None, message);
+                self.warnings.stop_at_difference(&format!("{} (gap)", partition.topic), message);
             }
         }
     }
@@ -410,7 +419,14 @@ impl Sink {
             self.rebalance(event).await?;
         }
         if !self.batch.is_empty() && self.retry_at.is_none() {
-            self.put().await?;
+            // If an offset has gone backwards, this reports the topic as recreated.
+            self.progress.read(&self.batch, &self.warnings);
+            if self.control.target() == Target::AwaitDismissal {
+                // The records after the difference are written when it has been dismissed.
+                self.retry_at = Some(Instant::now());
+            } else {
+                self.put().await?;
+            }
         }
 
         if converted.is_err() {
@@ -534,8 +550,6 @@ impl Sink {
             }
             self.control.metrics.written.add(count as u64);
             self.single_records = self.single_records.saturating_sub(count);
-            // If an offset has gone backwards, this reports the topic as recreated.
-            self.progress.taken(&self.batch[..count], &self.warnings);
             self.batch.drain(..count);
             if self.batch.is_empty() || self.control.target() == Target::Stop {
                 break;

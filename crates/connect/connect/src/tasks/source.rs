@@ -148,7 +148,9 @@ impl Source {
         let errors = ErrorHandler::start(&start, Some(&producer)).await?;
         // `outputs` tracks the topics that the task writes to, and reports stalls. `sender` transforms and encodes the
         // records, and gives them to the producer.
-        let outputs = Arc::new(OutputTopics::new(producer.admin(), prober, control.clone(), stall_timeout));
+        let plugin_repairs = start.connector.handles_lost_records(&start.context.config);
+        let outputs =
+            Arc::new(OutputTopics::new(producer.admin(), prober, control.clone(), stall_timeout, plugin_repairs));
         let sender = Sender::new(&start, producer.clone(), errors.clone(), outputs.clone())?;
 
         let (notifier, notices) = mpsc::unbounded_channel();
@@ -235,14 +237,15 @@ impl Source {
             let may_pause = !matches!(&self.guarantee, Guarantee::ExactlyOnce(exact) if exact.waits_for_connector());
             if target == Target::Stop || self.task.is_none() {
                 return Ok(());
-            } else if target == Target::Pause && may_pause {
+            } else if target.pauses() && may_pause {
                 self.commit().await?;
                 // A paused task waits for nothing, so it is neither stalled nor waiting for an offline input topic.
                 attempts.stall.succeeded();
                 control.monitor.set_offline_input(None);
-                self.control.set_state(TaskState::Paused);
-                self.control.changed(Target::Pause).await;
-                self.control.set_state(TaskState::Running);
+                self.control.report_pause(target);
+                if !self.control.changed(target).await.pauses() {
+                    self.control.set_state(TaskState::Running);
+                }
                 continue;
             }
 

@@ -76,7 +76,11 @@ impl Watch {
                     reported = Some(missing);
                 }
             }
-            tokio::time::sleep(if is_complete { PRESENT_INTERVAL } else { MISSING_INTERVAL }).await;
+            // A task that notices a recreated topic by its offsets stops. The new id is then stored at once, because a
+            // later comparison could stop the task again after the dismissal.
+            let mut stopped_by = self.control.stopped_by.subscribe();
+            let interval = if is_complete { PRESENT_INTERVAL } else { MISSING_INTERVAL };
+            let _ = tokio::time::timeout(interval, stopped_by.changed()).await;
         }
     }
 
@@ -120,7 +124,7 @@ impl Watch {
 /// How far a task has read its partitions.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// The offset after the last record that the task has taken, for each open partition.
+    /// The offset after the last record that the task has read, for each open partition.
     next: BTreeMap<TopicPartition, i64>,
     /// Whether a partition had a committed offset when the task closed it.
     was_committed: BTreeMap<TopicPartition, bool>,
@@ -144,8 +148,8 @@ impl Progress {
         self.was_committed.insert(partition.clone(), is_committed);
     }
 
-    /// Notes the records that the task has taken. An offset that goes backwards means a recreated or truncated topic.
-    pub fn taken(&mut self, records: &[SinkRecord], warnings: &Warnings) {
+    /// Notes the records that were read. An offset that goes backwards means a recreated or truncated topic.
+    pub fn read(&mut self, records: &[SinkRecord], warnings: &Warnings) {
         for run in records.chunk_by(|one, next| one.origin.partition == next.origin.partition) {
             let first = &run[0].origin;
             let last = &run[run.len() - 1].origin;
@@ -157,9 +161,9 @@ impl Progress {
     }
 }
 
-/// Stores a reason why the sink's copy differs from the topic. It names no table, because no snapshot repairs it.
+/// Stores a reason why the sink's copy differs from the topic.
 fn report(topic: &str, warnings: &Warnings) {
     let message = "the topic was recreated or truncated, so the sink reads it again from a lower offset. The target keeps \
         the old records, and lacks any that the sink had not written; compare it with the topic";
-    warnings.copy_differs(&format!("{topic} (recreated)"), None, message);
+    warnings.stop_at_difference(&format!("{topic} (recreated)"), message);
 }

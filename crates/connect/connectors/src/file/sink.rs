@@ -19,7 +19,10 @@ pub(crate) struct FileSink;
 impl Connector for FileSink {
     fn description(&self) -> Description {
         let doc = "The file to append to. Without one, the sink writes to standard output.";
-        let keys = vec![Key::new(FILE, KeyType::String, doc).importance(Importance::High)];
+        let keys = vec![
+            Key::new(FILE, KeyType::String, doc).importance(Importance::High),
+            connector_support::inexact::key(&["file-sink"]),
+        ];
         Description::new("org.apache.kafka.connect.file.FileStreamSinkConnector", &["file-sink"], keys)
     }
 

@@ -92,6 +92,7 @@ pub(super) fn keys() -> Vec<Key> {
             .default("fail")
             .default_under(CONFLUENT, "ignore"),
         text("decimal.format", "How decimals are written in JSON.").one_of(&["BASE64", "NUMERIC"]).default("BASE64"),
+        connector_support::inexact::key(&["http-sink"]),
     ]
 }
 

@@ -89,6 +89,7 @@ pub(super) fn source() -> Vec<Key> {
             .default("true"),
         Key::new("heartbeats.replication.enabled", KeyType::Boolean, "Whether to always copy heartbeats.")
             .default("true"),
+        connector_support::inexact::key(&["mirror-source"]),
     ];
     let jobs = [
         job_keys("refresh.topics", "look for new topics and partitions", true, 30),

@@ -114,7 +114,5 @@ pub(super) async fn watch_copies(target: Admin, names: BTreeSet<String>, warning
 pub(super) fn report_deleted_copy(warnings: &Warnings, name: &str) {
     let message = "the copy was deleted, and the new one lacks the records before the stored offsets; to copy them \
         again, stop the connector, delete the copy and reset the offsets of its source";
-    // `copy_differs` shows the message under this key until a user dismisses it. `None` means that no snapshot of a
-    // table could repair the difference.
-    warnings.copy_differs(&format!("{name} (deleted)"), None, message);
+    warnings.stop_at_difference(&format!("{name} (deleted)"), message);
 }

@@ -299,9 +299,7 @@ impl CopyTask {
         if first > offset {
             let reason = "the source deleted the records before they were copied";
             let message = format_args!("{partition} from offset {offset} to {first}: {reason}");
-            // `copy_differs` shows the message under this key until a user dismisses it. `None` means that no snapshot
-            // of a table could repair the difference.
-            self.warnings.copy_differs(&format!("{} (gap)", partition.topic), None, message);
+            self.warnings.stop_at_difference(&format!("{} (gap)", partition.topic), message);
             self.host.skip_at(&format_args!("{partition} at offset {offset}"), first.abs_diff(offset), reason);
         } else {
             // The offset is beyond the partition's end, so the topic has started again.
@@ -366,7 +364,7 @@ impl SourceTask for CopyTask {
                 let message = format!(
                     "{partition} from offset {position} to {end}: the source was truncated; the copy keeps the lost records"
                 );
-                self.warnings.copy_differs(&format!("{} (truncated)", partition.topic), None, message);
+                self.warnings.stop_at_difference(&format!("{} (truncated)", partition.topic), message);
                 self.host.set_detail("source_truncated", format!("{partition} from offset {position} to {end}").into());
                 self.consumer.seek(&partition, end)
             }
@@ -415,7 +413,7 @@ fn report_origin(warnings: &Warnings, topic: &str, origin: &Origin) {
             "the stored offsets are from another cluster; unless this one has kept them, stop the connector and reset them"
         }
     };
-    warnings.copy_differs(&format!("{topic} (recreated)"), None, message);
+    warnings.stop_at_difference(&format!("{topic} (recreated)"), message);
 }
 
 /// Prepares the offset-syncs topic, and returns a producer and the topic's name. `None` if syncs are turned off.

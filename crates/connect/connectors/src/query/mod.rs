@@ -71,6 +71,7 @@ impl Connector for SqlQuery {
             Key::new(REGISTRY_URL, KeyType::List, "The URLs of the Schema Registry, for topics with schemas."),
             Key::new("basic.auth.user.info", KeyType::Password, "USER:PASSWORD for the registry."),
             Key::new("bearer.auth.token", KeyType::Password, "A token for the registry."),
+            connector_support::inexact::key(crate::features::SQL_QUERY_NAMES),
         ];
         // The first name is the class, and the others are its aliases. `also_reads` names keys that the connector reads
         // without defining them, so that they get no warning as unknown keys.

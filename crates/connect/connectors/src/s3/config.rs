@@ -35,7 +35,8 @@ pub(super) const UNSUPPORTED: &[(&str, &[&str])] = &[
 ];
 
 pub(super) fn keys() -> Vec<Key> {
-    [store_keys(), format_keys(), layout_keys(), rotation_keys()].concat()
+    let mode = connector_support::inexact::key(&crate::features::S3_SINK_NAMES[1..]);
+    [store_keys(), format_keys(), layout_keys(), rotation_keys(), vec![mode]].concat()
 }
 
 fn store_keys() -> Vec<Key> {

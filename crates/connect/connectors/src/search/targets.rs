@@ -61,8 +61,9 @@ impl Targets {
                 "records with keys go to {former} and to {index}, and an update or a delete reaches only one of them; \
                  route each key to one index, or set `key.ignore=true` if the records are events"
             );
-            // This warns, or stops the task if `inexact.copy.handling.mode` is `strict`.
-            inexact::report_risk(&self.config, &format!("{} (several indices)", partition.topic), message)?;
+            // An index that is taken from the content, such as a tenant's, is usually the same for all records of a key.
+            let report = if self.config.routes_by_content() { inexact::report_risk } else { inexact::report };
+            report(&self.config, &format!("{} (several indices)", partition.topic), message)?;
         }
 
         // A new index is checked before its first write. `check_written` checks it again before offsets are committed.
@@ -97,7 +98,7 @@ impl Targets {
         if has_keys && found.len() > 1 {
             let message = "the alias has several indices, and an update or a delete reaches only its write index, so older \
                 documents stay; use one index, or set `key.ignore=true` if the records are events";
-            inexact::report_risk(&self.config, &format!("{index} (alias)"), message)?;
+            inexact::report(&self.config, &format!("{index} (alias)"), message)?;
         }
         // `set_id` records the UUID, and reports one that differs from the known one. The response lists the indices
         // behind an alias under their own names, so an alias has no UUID here.

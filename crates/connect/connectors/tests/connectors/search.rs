@@ -403,10 +403,10 @@ async fn rolled_over_alias_moved_key_and_replaced_index_are_reported() {
     let end = |topic| SinkOffsets::from([(TopicPartition::new(topic, 0), CommittedOffset::new(1))]);
     let keeps = ("behavior.on.null.values", "ignore");
     server.call(Method::PUT, "/rolled-000001", json!({"aliases": {"rolled": {"is_write_index": true}}})).await;
-    let (_, mut strict) = task(&server.url, &[keeps, ("inexact.copy.handling.mode", "strict")]).await;
-    strict.put(&keyed("rolled")).await.unwrap();
+    let (_, mut exact) = task(&server.url, &[keeps]).await;
+    exact.put(&keyed("rolled")).await.unwrap();
     server.call(Method::POST, "/rolled/_rollover", Value::Null).await;
-    assert!(strict.flush(end("rolled")).await.unwrap_err().message.contains("several indices"));
+    assert!(exact.flush(end("rolled")).await.unwrap_err().message.contains("several indices"));
 
     let (_, mut first) = task(&server.url, &[keeps]).await;
     first.put(&keyed("gone")).await.unwrap();
@@ -419,13 +419,20 @@ async fn rolled_over_alias_moved_key_and_replaced_index_are_reported() {
         if is_deleted {
             server.call(Method::DELETE, "/gone", Value::Null).await;
         }
-        let (host, mut next) = task(&server.url, &[keeps]).await;
+        let (host, mut next) = task(&server.url, &[keeps, WARN]).await;
         let mut batch = keyed("gone");
         batch[0].record.topic = index.into();
         next.open(&committed).await.unwrap();
         next.put(&batch).await.unwrap();
         assert_eq!(Vec::from_iter(host.warnings().messages().into_keys()), Vec::from_iter(expected));
+        assert_eq!(host.warnings().messages().values().any(|it| it.ends_with("(needs a dismissal)")), is_deleted);
     }
+
+    let (_, mut moved) = task(&server.url, &[keeps]).await;
+    let mut batch = keyed("gone");
+    batch[0].record.topic = "rolled-000001".into();
+    moved.open(&committed).await.unwrap();
+    assert!(moved.put(&batch).await.unwrap_err().message.contains("several indices"));
 }
 
 #[tokio::test]

@@ -8,9 +8,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use connect_api::testing::TestHost;
 use connect_api::{
-    Connector, ConnectorType, ConsumerRecord, Data, Delivered, Description, Error, Properties, Record, Result,
-    SinkOffsets, SinkRecord, SinkTask, SourceBatch, SourcePartition, SourceTask, TableKey, Task, TaskContext, TaskHost,
-    TopicPartition,
+    Config, Connector, ConnectorType, ConsumerRecord, Data, Delivered, Description, Error, Key, KeyType, Properties,
+    Record, Result, SinkOffsets, SinkRecord, SinkTask, SourceBatch, SourcePartition, SourceTask, TableKey, Task,
+    TaskContext, TaskHost, TopicPartition,
 };
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -98,9 +98,10 @@ struct TestConnector(ConnectorType, Arc<World>);
 #[async_trait]
 impl Connector for TestConnector {
     fn description(&self) -> Description {
+        let keys = vec![Key::new(Config::INEXACT_MODE, KeyType::String, "").default("warn")];
         match self.0 {
-            ConnectorType::Source => Description::new("source", &[], Vec::new()),
-            ConnectorType::Sink => Description::new("sink", &["short-name"], Vec::new()),
+            ConnectorType::Source => Description::new("source", &[], keys),
+            ConnectorType::Sink => Description::new("sink", &["short-name"], keys),
         }
     }
 

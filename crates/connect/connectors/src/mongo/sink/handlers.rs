@@ -84,9 +84,7 @@ fn change_stream(config: &Config, mut event: Document) -> Result<Vec<Write>> {
             let name = |part| event.get_document("ns").ok()?.get_str(part).ok();
             let name = Vec::from_iter(["db", "coll"].into_iter().filter_map(name)).join(".");
             let message = "it was dropped or renamed in the source, and the copy keeps its documents; copy it again";
-            // The worker shows this difference until a user dismisses it. `None` names no table that a snapshot could
-            // repair.
-            config.warnings().copy_differs(&format!("{name} (dropped)"), None, message);
+            config.warnings().stop_at_difference(&format!("{name} (dropped)"), message);
             Ok(Vec::new())
         }
         _ => Ok(Vec::new()),

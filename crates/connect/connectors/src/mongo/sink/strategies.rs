@@ -84,14 +84,12 @@ impl Strategy {
     pub(super) fn write(&self, documents: &mut Documents<'_>) -> Result<Write> {
         self.chain.iter().try_for_each(|step| step.apply(documents, &self.ids))?;
         // A tombstone has no value, so its id comes from its key, and it would miss a document with another `_id`.
-        // `report_risk` warns of that under the key `OVERWRITES`, and fails only with
-        // `inexact.copy.handling.mode=strict`.
         if self.deletes
             && let Some(id) = documents.get(Side::Value)?.and_then(|document| document.get(ID).cloned())
-            && self.ids.make(documents).ok() != Some(id)
+            && !self.ids.make(documents).is_ok_and(|of_key| is_same_id(&of_key, &id))
         {
-            let message = "a value's `_id` differs from its key's, so its tombstone may miss it; set this key";
-            inexact::report_risk(&self.config, OVERWRITES, message)?;
+            let message = "a value's `_id` differs from its key's, so its tombstone would miss it; set this key";
+            inexact::report(&self.config, OVERWRITES, message)?;
         }
 
         match (documents.get(Side::Value)?.map(std::mem::take), self.class.as_str()) {
@@ -131,7 +129,7 @@ impl Strategy {
 
         let key = self.key(id, self.class.contains("BusinessKey"))?;
         if self.class.starts_with("Update") && value.keys().any(|name| name.contains('.')) {
-            inexact::report_risk(
+            inexact::report(
                 &self.config,
                 STRATEGY,
                 "a field whose name has a dot is written as a path; replace the document instead",
@@ -165,6 +163,16 @@ impl Strategy {
             (Bson::Document(fields), _) => Ok(fields),
             _ => Err(Error::data(format!("a business key must be a document; check `{ID_STRATEGY}`"))),
         }
+    }
+}
+
+/// MongoDB compares integers by their values, whatever their widths are.
+fn is_same_id(one: &Bson, other: &Bson) -> bool {
+    match (one, other) {
+        (Bson::Int32(narrow), Bson::Int64(wide)) | (Bson::Int64(wide), Bson::Int32(narrow)) => {
+            i64::from(*narrow) == *wide
+        }
+        _ => one == other,
     }
 }
 

@@ -155,9 +155,7 @@ impl Records {
         // temporary collection that the aggregation stage `$out` fills and then renames is exempt.
         if self.is_document_only && is_removed && !parts.ns.is_some_and(replacements::is_temporary) {
             let message = "a collection was dropped or renamed, and its documents get no records; copy it again";
-            // `copy_differs` stores the warning under this key. `None` means that no snapshot of a table can repair the
-            // copy.
-            self.config.warnings().copy_differs(&format!("{topic} (dropped)"), None, message);
+            self.config.warnings().stop_at_difference(&format!("{topic} (dropped)"), message);
         }
 
         // An event without a document, such as a delete, can have the value `None`, which makes a tombstone.

@@ -32,8 +32,7 @@ pub(super) fn report_all(config: &Config) {
 }
 
 fn report_name(config: &Config, name: &str) {
-    // The worker shows this report until a user dismisses it. `None` names no table that a snapshot could repair.
-    config.warnings().copy_differs(&format!("{name} (replaced)"), None, MESSAGE);
+    config.warnings().stop_at_difference(&format!("{name} (replaced)"), MESSAGE);
 }
 
 /// The second stream.

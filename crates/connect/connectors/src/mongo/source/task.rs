@@ -119,8 +119,7 @@ fn check_selection(config: &Config, stored: Option<&connect_api::SourceOffset>) 
     };
     let remedy = "to copy them, stop the connector and reset its offsets";
     let message = format_args!("{cause} have no records until they change; {remedy}");
-    // The worker shows this difference until a user dismisses it. `None` names no table that a snapshot could repair.
-    config.warnings().copy_differs("startup.mode (selection)", None, message);
+    config.warnings().stop_at_difference("startup.mode (selection)", message);
     selected
 }
 
@@ -401,7 +400,7 @@ impl ChangeTask {
         if !tolerates_errors(&self.config) {
             // A reset of the offsets removes all other evidence of the gap.
             let message = "the resume token has left the oplog, and a new copy lacks the deletes in between";
-            self.config.warnings().copy_differs("oplog (gap)", None, message);
+            self.config.warnings().stop_at_difference("oplog (gap)", message);
             return Err(Error::fatal(error.context(
                 "the resume token has left the oplog, so changes are lost. Reset the offsets and use \
                  `startup.mode=copy_existing`, or accept the gap with `mongo.errors.tolerance=all`",
