@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 
 use connect_api::KeyType::{Boolean, Int, List, String as Text};
 use connect_api::{Config, ConfigError, Key, Pattern, Warnings};
-use connector_support::reused_offsets;
+use connector_support::{inexact, reused_offsets};
 use jiff::tz::TimeZone;
 
-use super::DEBEZIUM_CLASS;
 use super::change::{PLACEHOLDERS, Unavailable};
 use super::evolve::digest;
+use super::{DEBEZIUM_CLASS, SHORT_NAME};
 use crate::sql::address::Address;
 use crate::sql::dialect::Dialect;
 
@@ -59,7 +59,15 @@ pub(super) fn keys() -> Vec<Key> {
             Boolean,
             "Whether a schema's default replaces null, except in change events.",
         )
-        .default("true"),
+        .default("true")
+        .default_under(SHORT_NAME, "false"),
+        Key::new(
+            "table.exclusive",
+            Boolean,
+            "Whether a new read may remove rows from a table that the sink has not created.",
+        )
+        .default("true")
+        .default_under(SHORT_NAME, "false"),
         Key::new("unavailable.value.placeholder", Text, "The value that stands for an unchanged TOAST column.")
             .default("__debezium_unavailable_value"),
         Key::new("integer.time.unit", Text, "The unit of integers without a logical type in time columns.").one_of(&[
@@ -80,6 +88,7 @@ pub(super) fn keys() -> Vec<Key> {
             .default_under(DEBEZIUM_CLASS, "500"),
         Key::new("quote.identifiers", Text, "Under Debezium's class name, `true` keeps the case of names."),
         reused_offsets::key(),
+        inexact::key(&[SHORT_NAME]),
     ];
     [crate::sql::connection_keys(), own].concat()
 }
@@ -200,6 +209,10 @@ pub(super) struct Settings {
     /// A hash of the connection's URL, without its parameters. It goes into the metadata of committed offsets, where it
     /// lets a sink recognize another one that writes the same table.
     pub database: String,
+    /// Whether no application adds rows to the tables, even to those that the sink has not created.
+    pub owns_tables: bool,
+    /// Whether the sink fails instead of letting the database change a value or other rows.
+    pub is_exact: bool,
     pub warnings: Warnings,
 }
 
@@ -286,6 +299,8 @@ impl Settings {
                     ["RegexRouter", "ExtractNewRecordState"].iter().any(|name| class.ends_with(name))
                 }),
             database: digest(config.text("connection.url").split('?').next().unwrap_or_default()),
+            owns_tables: config.flag("table.exclusive"),
+            is_exact: inexact::stops(config),
             warnings: config.warnings().clone(),
         };
 

@@ -164,9 +164,7 @@ impl Identities {
                 "{cause}, it lacks the earlier records of {topic}; reset the sink's offsets, or take a snapshot of its \
                  source"
             );
-            // The worker shows this warning until a user dismisses it. A new snapshot of the source table could clear
-            // it too, but `None` names no such table.
-            settings.warnings.copy_differs(&format!("{} (replaced)", table.name), None, message);
+            settings.warnings.stop_at_difference(&format!("{} (replaced)", table.name), message);
         }
 
         // Outside PostgreSQL, `next_check` is the time at which `measure` is due. That is at once, because the write

@@ -39,6 +39,7 @@ use super::database::Access;
 use super::dialect::Dialect;
 use super::{connect, connection_error};
 
+const SHORT_NAME: &str = "sql-sink";
 const DEBEZIUM_CLASS: &str = "io.debezium.connector.jdbc.JdbcSinkConnector";
 
 pub(crate) struct SqlSink;
@@ -46,7 +47,7 @@ pub(crate) struct SqlSink;
 #[async_trait]
 impl Connector for SqlSink {
     fn description(&self) -> Description {
-        let aliases = ["sql-sink", "io.aiven.connect.jdbc.JdbcSinkConnector", DEBEZIUM_CLASS];
+        let aliases = [SHORT_NAME, "io.aiven.connect.jdbc.JdbcSinkConnector", DEBEZIUM_CLASS];
         Description::new("io.confluent.connect.jdbc.JdbcSinkConnector", &aliases, config::keys())
             .also_reads(&config::other_keys())
     }

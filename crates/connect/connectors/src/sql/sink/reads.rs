@@ -40,6 +40,8 @@ const MAX_SIDES: usize = 1000;
 /// The id in the log of a read that is due: the connector has announced it, but not begun it. The end of any read
 /// removes it. A negative id is a user's [choice](super::retype::choice) of a type.
 pub(super) const DUE_ID: i64 = 0;
+/// The log's id for a table that the sink has created. It is below the ids of chosen types, as which older builds take it.
+pub(super) const CREATED_ID: i64 = -(1 << 62);
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Stage {
@@ -57,6 +59,7 @@ pub(super) struct Logged {
     pub stage: Stage,
     /// The log's ids of the column types that a user has chosen.
     pub choices: Vec<i64>,
+    pub was_created: bool,
     /// Whether the session has looked for a choice in all columns.
     pub has_seen_row: bool,
 }
@@ -73,6 +76,7 @@ impl Logged {
         for row in available_rows(database, &sql).await? {
             let [id, key, end] = &row[..] else { continue };
             match id.to_string().parse() {
+                Ok(CREATED_ID) => logged.was_created = true,
                 Ok(id @ ..DUE_ID) => logged.choices.push(id),
                 // A read without an end offset is due or still open.
                 _ if end.is_null() => logged.stage = Stage::Pending,

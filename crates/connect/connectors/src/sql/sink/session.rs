@@ -8,6 +8,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use connect_api::read::Part;
 use connect_api::{ConnectorContext, Error, ErrorKind, Result, SinkRecord, TaskHost};
 
 use super::change::{Change, NO_KEY, awaits_key, is_captured, is_uniform};
@@ -45,6 +46,16 @@ pub(super) struct Session {
 /// this. So a failed check counts as a loss.
 async fn is_trimmed(host: &dyn TaskHost, topic: &str) -> bool {
     host.is_trimmed(topic).await.unwrap_or(true)
+}
+
+/// Reports a new table that lacks earlier records.
+fn report_created(change: &Change<'_>, message: impl std::fmt::Display, settings: &Settings) {
+    let key = format!("{} (created)", change.table);
+    // The end of a read that is due or running ends this difference, or reports why it cannot.
+    match change.part {
+        None | Some(Part::Reported) => settings.warnings.stop_at_difference(&key, message),
+        Some(_) => settings.warnings.copy_differs(&key, None, message),
+    }
 }
 
 /// Replaces the `deletes` of a key update by the old key in its create, which then moves the row.
@@ -198,7 +209,7 @@ impl Session {
                              reset the sink's offsets, or take a snapshot of its source",
                             record.origin.offset, record.origin.partition
                         );
-                        settings.warnings.copy_differs(&format!("{} (created)", change.table), None, message);
+                        report_created(&change, message, settings);
                     } else if is_new
                         && change.is_mirrored
                         && is_captured(change.record)
@@ -208,7 +219,7 @@ impl Session {
                             "the oldest records of {topic} may have been deleted before the sink created this table, so it may lack \
                              rows; run `vltava connect snapshot CONNECTOR TABLE --replace --wait` for its source"
                         );
-                        settings.warnings.copy_differs(&format!("{} (created)", change.table), None, message);
+                        report_created(&change, message, settings);
                     }
                     prepared.map_err(|error| error.context(format_args!("table {}", change.table)))
                 }

@@ -13,7 +13,7 @@ use connect_api::{Error, ErrorKind, Pattern, Result, SinkOffsets, SinkRecord, Ta
 use serde_json::json;
 
 use super::config::Settings;
-use super::reads::{IS_ROW, Names, OFFSET, OWN_COLUMNS, PARTITION, STATE, create_index};
+use super::reads::{IS_ROW, Logged, Names, OFFSET, OWN_COLUMNS, PARTITION, STATE, create_index};
 use super::{evolve, identity, retype};
 use crate::sql::database::{Column, Database, TableName, all_rows, available_rows, find_column};
 use crate::sql::dialect::Dialect;
@@ -51,8 +51,7 @@ fn source_of<'a>(members: impl Iterator<Item = (&'a str, &'a str)>) -> Value {
 pub(super) fn refuse(settings: &Settings, subject: &dyn Display, end: &End, reason: &str) {
     let effect = if end.has_key { "may keep rows that the source lacks" } else { "may not have taken its rows" };
     let message = format_args!("the source table was read again, but the copy {effect}, because {reason}");
-    // With `None`, the difference names no source table whose snapshot would repair the copy.
-    settings.warnings.copy_differs(&format!("{subject} (read)"), None, message);
+    settings.warnings.stop_at_difference(&format!("{subject} (read)"), message);
 }
 
 impl<'a> Sweep<'a> {
@@ -158,7 +157,8 @@ impl<'a> Sweep<'a> {
     }
 
     /// Runs the sweep's statements, and leaves their transaction open. Returns `None`, without a transaction, if the
-    /// table is missing, the read has been swept already, or the sink lacks rows that compaction does not explain.
+    /// table is missing, the read has been swept already, the sink lacks rows that compaction does not explain, or
+    /// the rows to remove may be an application's.
     /// `is_moved` says that a tool may have set the sink's offsets, so that the sink may have skipped rows.
     pub(super) async fn begin(
         &self,
@@ -256,6 +256,17 @@ impl<'a> Sweep<'a> {
             let stale = format!("{table} WHERE NOT EXISTS (SELECT 1 FROM {side} s WHERE {})", same_key(&table));
             (corrected, count(database, &stale).await?, vec![format!("DELETE FROM {stale}")])
         };
+
+        let may_remove_rows = !statements.is_empty() && removed != Some(0);
+        if may_remove_rows
+            && !self.settings.owns_tables
+            && !Logged::load(database, &self.table, dialect).await?.was_created
+        {
+            let reason = "the sink has not created this table, so its other rows may be an application's. If they are \
+                not, set `table.exclusive=true`";
+            self.request_read(database, reason).await?;
+            return Ok(None);
+        }
 
         statements.insert(0, dialect.begin_write().to_owned());
         // The end offset is committed with the sweep, so a repeated end record finds it as `ended_at`.

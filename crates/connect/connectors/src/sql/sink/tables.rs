@@ -16,9 +16,10 @@ use std::sync::atomic::Ordering;
 use connect_api::read::Part;
 use connect_api::{Error, ErrorKind, Result, Text};
 use connector_support::hex::hex;
+use connector_support::inexact;
 
 use self::ddl::{load, missing_columns, report_rename};
-use super::change::{Change, Field, is_uniform, shared_table};
+use super::change::{Change, Field, is_captured, is_uniform, shared_table};
 use super::config::{Action, Deletes, Settings};
 use super::convert::{Converter, column_kind};
 use super::reads::{DUE_ID, Logged, Names, Stage};
@@ -288,7 +289,7 @@ impl Tables {
                 let deletes_rows = matches!(settings.deletes, Deletes::Apply) || settings.truncates;
                 // A table that the sink has just created has no foreign keys that refer to it.
                 if deletes_rows && !self.has_created && !self.checked.contains(&change.table) {
-                    check_cascades(database, &change.table, settings).await?;
+                    check_cascades(database, change, settings).await?;
                     self.checked.insert(change.table.clone());
                 }
                 let table = Arc::new(Table::new(&change.table, columns, settings.dialect));
@@ -328,8 +329,9 @@ fn has_valid_name(change: &Change<'_>, settings: &Settings) -> bool {
     change.table.schema.iter().chain([&change.table.name]).all(|part| settings.dialect.check_name(part).is_ok())
 }
 
-/// Warns if a foreign key passes this table's deletes on to other rows.
-async fn check_cascades(database: &mut dyn Database, table: &TableName, settings: &Settings) -> Result<()> {
+/// Reports a foreign key that passes the deletes of the change's table on to other rows.
+async fn check_cascades(database: &mut dyn Database, change: &Change<'_>, settings: &Settings) -> Result<()> {
+    let table = &change.table;
     // A hexadecimal literal needs no escaping.
     let bytes = |name: &str| format!("x'{}'", hex(name.as_bytes()));
     let name = bytes(&table.name);
@@ -354,7 +356,12 @@ async fn check_cascades(database: &mut dyn Database, table: &TableName, settings
         let message = "a foreign key with ON DELETE CASCADE, SET NULL or SET DEFAULT refers to this table. Topics have \
             no order among them, so a late delete can remove or change newer rows that use the same key again. Remove \
             that action, unless keys are never used again or the source does not capture its cascades";
-        settings.warnings.warn(&format!("{table} (cascade)"), message);
+        let subject = format!("{table} (cascade)");
+        // Without change capture, the other rows are usually not from a topic, and the cascade is intended.
+        if settings.is_exact && is_captured(change.record) {
+            return Err(inexact::failure(subject, message));
+        }
+        settings.warnings.warn(&subject, message);
     }
     Ok(())
 }
@@ -433,16 +440,22 @@ fn bind(table: Arc<Table>, change: &Change<'_>, index: usize, settings: &Setting
         let exceeds_limit = limit.is_some_and(|limit| limit.changes(limited));
         parameters.push(parameter);
         let warn = |kind, message| settings.warnings.warn(&format!("{}.{name} ({kind})", change.table), message);
-        // The converter notes when it has dropped digits. Each column is reported only once, as a difference from the
-        // source. The `None` means that the report suggests no snapshot as a remedy.
-        if (converter.has_rounded.take() || exceeds_limit) && !table.has_rounded[position].swap(true, Ordering::Relaxed)
-        {
+        let is_rounded = converter.has_rounded.take() || exceeds_limit;
+        if is_rounded && settings.is_exact {
+            let problem = "would round, truncate or pad the value; give it a wider type, or text";
+            return Err(inexact::bad_record(format_args!("the column `{name}` {problem}")));
+        }
+        // Each column is reported only once. The `None` means that the report suggests no snapshot as a remedy.
+        if is_rounded && !table.has_rounded[position].swap(true, Ordering::Relaxed) {
             let message = "a value was rounded, truncated or padded to the column's type; use a wider type, or text";
             settings.warnings.copy_differs(&format!("{}.{name} (rounded)", change.table), None, message);
         }
         // Debezium's bit strings start with their lowest byte. A binary column, or an SQLite column without a type
         // (`Any`), stores them in that order, and so shows another number than the source.
         if matches!(kind, Kind::Bytes | Kind::Any) && bits::is_reversed(field.schema, &field.value) {
+            if settings.is_exact {
+                return Err(inexact::bad_record(format_args!("column `{name}`: {REVERSED_BITS}")));
+            }
             warn("reversed", REVERSED_BITS);
         }
 

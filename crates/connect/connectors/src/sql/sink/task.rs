@@ -560,7 +560,12 @@ impl SqlSinkTask {
             if is_truncate(&record.record) && !awaits_read {
                 let message = "a truncate was skipped, so the table keeps its rows; set `truncate.enabled=true`, empty the \
                     table, and take a snapshot of its source";
-                settings.warnings.copy_differs(&format!("{} (truncate)", record.origin.partition.topic), None, message);
+                let key = format!("{} (truncate)", record.origin.partition.topic);
+                // A sink that skips deletes is meant to keep the rows.
+                match settings.deletes {
+                    Deletes::Skip => settings.warnings.copy_differs(&key, None, message),
+                    Deletes::Apply | Deletes::Reject => settings.warnings.stop_at_difference(&key, message),
+                }
             }
             // `awaits_key` is true if the record has no key, and `auto.repair` reads its table again once that has one.
             // With `delete.enabled=true`, a skipped tombstone only repeats the delete event before it, and is not

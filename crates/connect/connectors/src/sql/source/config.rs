@@ -4,16 +4,20 @@ use std::time::Duration;
 
 use connect_api::KeyType::{Boolean, Int, List, Long, String as Text};
 use connect_api::{Config, ConfigError, Key, Pattern, Warnings};
+use connector_support::inexact;
 use jiff::tz::TimeZone;
 
+use super::SHORT_NAME;
 use super::tables::TableFilter;
 use crate::sql::address::Address;
 use crate::sql::database::TableName;
 use crate::sql::dialect::Dialect;
 
+const GRANULARITY: &str = "timestamp.granularity";
+
 /// Keys of the JDBC sources that would change the results, with the values that are supported.
 const UNSUPPORTED: &[(&str, &[&str])] = &[
-    ("timestamp.granularity", &["connect_logical"]),
+    (GRANULARITY, &["connect_logical", "adaptive"]),
     ("transaction.isolation.mode", &["DEFAULT", "READ_COMMITTED", "REPEATABLE_READ"]),
     ("query.masked", &[]),
     ("jdbc.credentials.provider.class", &["io.confluent.connect.jdbc.util.DefaultJdbcCredentialsProvider"]),
@@ -71,6 +75,10 @@ pub(super) fn keys() -> Vec<Key> {
         Key::new("table.poll.interval.ms", Long, "The time between searches for new tables.")
             .within(1..=i32::MAX.into())
             .default("60000"),
+        Key::new(GRANULARITY, Text, "`connect_logical` cuts times to milliseconds, and `adaptive` keeps microseconds.")
+            .default("connect_logical")
+            .default_under(SHORT_NAME, "adaptive"),
+        inexact::key(&[SHORT_NAME]),
     ];
     [crate::sql::connection_keys(), own].concat()
 }
@@ -144,6 +152,9 @@ pub(super) struct Settings {
     pub timestamp: Option<ColumnChoice>,
     pub requires_not_null: bool,
     pub numeric_mapping: NumericMapping,
+    pub keeps_microseconds: bool,
+    /// Whether the source fails or waits instead of changing a value or missing a row.
+    pub is_exact: bool,
     pub delay: Duration,
     pub poll_interval: Duration,
     pub max_rows: usize,
@@ -185,6 +196,8 @@ impl Settings {
                 "best_fit_eager_double" => NumericMapping::EagerDouble,
                 _ => NumericMapping::None,
             },
+            keeps_microseconds: config.text(GRANULARITY).eq_ignore_ascii_case("adaptive"),
+            is_exact: inexact::stops(config),
             delay: config.millis("timestamp.delay.interval.ms"),
             poll_interval: config.millis("poll.interval.ms"),
             max_rows: config.count("batch.max.rows"),

@@ -1,11 +1,12 @@
 //! Turns rows into structs with the types that Confluent's JDBC source gives them.
 
 use connect_api::{Data, Decimal, Error, Field, Logical, Result, Schema, Struct, Type, Value};
-use connector_support::digits;
+use connector_support::{digits, inexact};
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 
 use super::config::{NumericMapping, Settings};
+use super::microseconds::FineTime;
 use crate::sql::database::{Column, Kind, Row};
 use crate::sql::dialect::Dialect;
 
@@ -15,6 +16,9 @@ const UNCONSTRAINED_SCALE: i32 = 127;
 /// The milliseconds of `infinity` and `-infinity` in PostgreSQL's JDBC driver.
 const INFINITIES: [(&str, i64); 2] =
     [("infinity", 9_223_372_036_825_200_000), ("-infinity", -9_223_372_036_832_400_000)];
+
+const LOST_MICROSECONDS: &str = "a time lost its microseconds, because Connect's types have milliseconds";
+const ROUNDED_TO_DOUBLE: &str = "a number was rounded to a double (see `numeric.mapping`)";
 
 pub(super) struct Decoder {
     /// The columns that it was made for.
@@ -33,7 +37,8 @@ impl Decoder {
         let field = |(column, kind): (&Column, &Kind)| {
             // MySQL allows zero dates in NOT NULL columns, and they become null.
             let has_zero = settings.dialect == Dialect::MySql && matches!(kind, Kind::Date | Kind::Timestamp { .. });
-            Field::new(&*column.name, schema(kind).with_optional(column.nullable || has_zero))
+            let schema = FineTime::of(kind, settings).map_or_else(|| schema(kind), FineTime::schema);
+            Field::new(&*column.name, schema.with_optional(column.nullable || has_zero))
         };
         let schema = Schema::structure(columns.iter().zip(&kinds).map(field));
         Decoder {
@@ -44,7 +49,7 @@ impl Decoder {
         }
     }
 
-    /// Converts a row to a struct. It warns once for each column whose values the conversion changes.
+    /// Converts a row to a struct. At a value that this changes, it fails, or warns once for each column.
     pub(super) fn decode(&mut self, mut row: Row, settings: &Settings) -> Result<Data> {
         if row.len() != self.columns.len() {
             return Err(Error::retriable("the columns changed while the query started"));
@@ -52,12 +57,26 @@ impl Decoder {
         for (((cell, kind), column), has_warned) in
             row.iter_mut().zip(&self.kinds).zip(&self.columns).zip(&mut self.has_warned)
         {
-            if !*has_warned && let Some(change) = change(cell, &column.kind, kind) {
-                *has_warned = true;
-                let subject = format!("{}.{} (changed)", self.schema.name.as_deref().unwrap_or("query"), column.name);
-                settings.warnings.warn(&subject, format_args!("{change}; cast the column to text in a `query`"));
+            let fine_time = FineTime::of(kind, settings);
+            if (settings.is_exact || !*has_warned)
+                && (fine_time.is_none() || is_zero_date(cell))
+                && let Some(change) = change(cell, &column.kind, kind)
+            {
+                let subject =
+                    || format!("{}.{} (changed)", self.schema.name.as_deref().unwrap_or("query"), column.name);
+                let message = format_args!("{change}; cast the column to text in a `query`");
+                if settings.is_exact && !is_requested(change, settings) {
+                    return Err(inexact::failure(subject(), message));
+                }
+                if !std::mem::replace(has_warned, true) {
+                    settings.warnings.warn(&subject(), message);
+                }
             }
-            *cell = convert(cell, kind, &settings.zone).ok_or_else(|| {
+            let converted = match fine_time {
+                Some(fine_time) => fine_time.convert(cell, &settings.zone),
+                None => convert(cell, kind, &settings.zone),
+            };
+            *cell = converted.ok_or_else(|| {
                 let name = &column.name;
                 Error::failed(format!(
                     "a value in the column `{name}` does not fit its type; cast it to text in a query"
@@ -65,6 +84,15 @@ impl Decoder {
             })?;
         }
         Ok(Data::new(self.schema.clone(), Struct::new(self.schema.clone(), row)))
+    }
+}
+
+/// Whether the configuration has chosen the type that causes this [`change`].
+fn is_requested(change: &str, settings: &Settings) -> bool {
+    match change {
+        LOST_MICROSECONDS => !settings.keeps_microseconds,
+        ROUNDED_TO_DOUBLE => settings.numeric_mapping >= NumericMapping::BestFit,
+        _ => false,
     }
 }
 
@@ -122,19 +150,17 @@ fn schema(kind: &Kind) -> Schema {
 /// `kind` is the column's type in the records. Returns `None` if the value stays the same.
 fn change(cell: &Value, declared: &Kind, kind: &Kind) -> Option<&'static str> {
     Some(match (kind, cell) {
-        (Kind::Date | Kind::Timestamp { .. }, Value::String(text)) if text.starts_with("0000-00-00") => {
-            "a zero date became null"
-        }
+        (Kind::Date | Kind::Timestamp { .. }, _) if is_zero_date(cell) => "a zero date became null",
         // `fraction` counts the digits after the point, without trailing zeros.
         (Kind::Time(_) | Kind::Timestamp { .. }, Value::String(text)) if digits::fraction(text) > 3 => {
-            "a time lost its microseconds, because Connect's types have milliseconds"
+            LOST_MICROSECONDS
         }
         // The `true` reads the cell as UTC, so that only its own time of day counts.
         (Kind::Date, _) if epoch_ms(cell, true, &TimeZone::UTC)? % DAY_MS != 0 => "a date lost its time of day",
         (Kind::Double, Value::String(_) | Value::Int64(_))
             if declared != kind && !digits::fits::<f64>(&cell.to_string()) =>
         {
-            "a number was rounded to a double (see `numeric.mapping`)"
+            ROUNDED_TO_DOUBLE
         }
         (Kind::Decimal(limits), Value::Float64(_)) if digits::scale(&cell.to_string())? > scale(*limits).into() => {
             "a number was rounded to the declared scale"
@@ -149,7 +175,6 @@ fn change(cell: &Value, declared: &Kind, kind: &Kind) -> Option<&'static str> {
 /// without one. Whatever its column's type, a cell is null, a string, bytes, an int64 or a float64.
 fn convert(cell: &Value, kind: &Kind, zone: &TimeZone) -> Option<Value> {
     let text = cell.as_str();
-    let infinity = || INFINITIES.iter().find(|(name, _)| text == Some(name)).map(|(_, ms)| *ms);
     Some(match (kind, cell) {
         (_, Value::Null) => Value::Null,
         (Kind::Boolean, _) => match text {
@@ -177,22 +202,30 @@ fn convert(cell: &Value, kind: &Kind, zone: &TimeZone) -> Option<Value> {
         // Text in PostgreSQL's `\x` form is decoded. Any other value gives the bytes of its text.
         (Kind::Bytes, _) => Value::Bytes(text.and_then(hex).unwrap_or_else(|| cell.to_string().into()).into()),
         // This is MySQL's zero date, which Connect's types cannot represent.
-        (Kind::Date | Kind::Timestamp { .. }, Value::String(text)) if text.starts_with("0000-00-00") => Value::Null,
+        (Kind::Date | Kind::Timestamp { .. }, _) if is_zero_date(cell) => Value::Null,
         (Kind::Date, _) => {
             // A date is read as UTC, hence the `true`, so that `zone` cannot move it to another day.
-            let ms = infinity().or_else(|| epoch_ms(cell, true, zone))?;
+            let ms = infinity_ms(cell).or_else(|| epoch_ms(cell, true, zone))?;
             // The clamp turns the infinities into the largest and the smallest date.
             Value::Date(ms.div_euclid(DAY_MS).clamp(i32::MIN.into(), i32::MAX.into()) as i32)
         }
         // An integer is taken as milliseconds since midnight.
         (Kind::Time(_), _) => Value::Time(cell.as_i64().or_else(|| time_ms(text?))?.try_into().ok()?),
         (Kind::Timestamp { has_zone, .. }, _) => {
-            Value::Timestamp(infinity().or_else(|| epoch_ms(cell, *has_zone, zone))?)
+            Value::Timestamp(infinity_ms(cell).or_else(|| epoch_ms(cell, *has_zone, zone))?)
         }
         // All remaining kinds have a string schema.
         (_, Value::String(_)) => cell.clone(),
         _ => cell.to_string().into(),
     })
+}
+
+pub(super) fn is_zero_date(cell: &Value) -> bool {
+    cell.as_str().is_some_and(|text| text.starts_with("0000-00-00"))
+}
+
+pub(super) fn infinity_ms(cell: &Value) -> Option<i64> {
+    INFINITIES.iter().find(|(name, _)| cell.as_str() == Some(name)).map(|(_, ms)| *ms)
 }
 
 pub(super) fn integer(cell: &Value) -> Option<i64> {
@@ -213,7 +246,7 @@ pub(super) fn timestamp(cell: &Value, has_zone: bool, zone: &TimeZone) -> Option
 }
 
 /// Like [`timestamp`], in milliseconds. It also reads 9999-12-31, a common end date that is past `Timestamp::MAX`.
-fn epoch_ms(cell: &Value, has_zone: bool, zone: &TimeZone) -> Option<i64> {
+pub(super) fn epoch_ms(cell: &Value, has_zone: bool, zone: &TimeZone) -> Option<i64> {
     timestamp(cell, has_zone, zone).map(milliseconds).or_else(|| {
         let pieces = jiff::fmt::temporal::Pieces::parse(cell.as_str()?).ok()?;
         let civil = pieces.date().to_datetime(pieces.time().unwrap_or_default());
@@ -230,7 +263,7 @@ pub(super) fn milliseconds(time: Timestamp) -> i64 {
 }
 
 /// Reads `HH:MM:SS.fff`. In MySQL it may be negative or longer than a day.
-fn time_ms(text: &str) -> Option<i64> {
+pub(super) fn time_ms(text: &str) -> Option<i64> {
     let (sign, text) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let mut parts = whole.split(':').map(|part| part.parse::<u16>().ok().map(i64::from));

@@ -3,6 +3,7 @@
 mod config;
 mod decode;
 mod identity;
+mod microseconds;
 mod open_writes;
 mod query;
 mod sample;
@@ -24,13 +25,14 @@ use super::{connect, connection_error};
 
 /// A task's tables, as a JSON array of pairs of schema and name.
 const TABLES_KEY: &str = "task.tables";
+const SHORT_NAME: &str = "sql-source";
 
 pub(crate) struct SqlSource;
 
 #[async_trait]
 impl Connector for SqlSource {
     fn description(&self) -> Description {
-        let aliases = ["sql-source", "io.aiven.connect.jdbc.JdbcSourceConnector"];
+        let aliases = [SHORT_NAME, "io.aiven.connect.jdbc.JdbcSourceConnector"];
         // `also_reads` lists the keys that the connector reads without defining them, so that they get no warning.
         Description::new("io.confluent.connect.jdbc.JdbcSourceConnector", &aliases, config::keys())
             .also_reads(&config::other_keys())

@@ -11,13 +11,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use connect_api::{Error, Result, Retrying};
+use connector_support::inexact;
 use jiff::Timestamp;
 use tokio::time::Instant;
 
 use super::config::Settings;
 use super::decode;
 use super::query::{Limit, Position, Query};
-use crate::sql::database::{Database, TableName, all_rows, postgres_literal};
+use crate::sql::database::{Database, TableName, all_rows, available_rows, postgres_literal};
 use crate::sql::dialect::Dialect;
 
 /// Most transactions are short, so a poll checks once more after this time before it leaves the rows to the next one.
@@ -83,7 +84,8 @@ impl OpenWrites {
             let process = waiting.writers.iter().find_map(|writer| writer.process);
             let process = process.map(|process| format!(" (process {process})")).unwrap_or_default();
             waiting.stall.failed(format_args!(
-                "an open transaction{process} may still commit earlier rows to {subject}; commit it or roll it back"
+                "an open transaction{process} may still commit earlier rows to {subject}; end it, or in a timestamp mode \
+                 set `timestamp.delay.interval.ms`"
             ));
         }
         Ok(None)
@@ -109,6 +111,51 @@ impl Waiting {
         }
         Ok(!self.writers.is_empty())
     }
+}
+
+/// Fails if rows can commit out of order in a way that no poll can wait for, unless a delay allows for that.
+pub(super) async fn check_visibility(
+    database: &mut dyn Database,
+    table: Option<&TableName>,
+    query: &Query,
+    settings: &Settings,
+) -> Result<()> {
+    let follows_column = settings.incrementing.is_some() || settings.timestamp.is_some();
+    if !settings.is_exact || !follows_column || (settings.timestamp.is_some() && !settings.delay.is_zero()) {
+        return Ok(());
+    }
+    let remedy = "or use a timestamp mode with a `timestamp.delay.interval.ms`";
+
+    let is_replica = match settings.dialect {
+        Dialect::Postgres => "SELECT 1 WHERE pg_is_in_recovery()",
+        // The status of the replication needs a privilege.
+        Dialect::MySql => "SELECT 1 FROM DUAL WHERE @@global.read_only IN (1, 'ON')",
+        Dialect::Sqlite => return Ok(()),
+    };
+    if !available_rows(database, is_replica).await?.is_empty() {
+        let problem =
+            "a replica does not show the primary's open transactions, so rows that commit late would be missed";
+        return Err(inexact::failure("connection.url", format_args!("{problem}; read the primary, {remedy}")));
+    }
+
+    if settings.dialect == Dialect::Postgres
+        && let Some((table, (column, _))) = table.zip(query.largest_number(settings))
+    {
+        let sql = format!(
+            "SELECT 1 FROM pg_catalog.pg_sequence WHERE seqcache > 1 AND seqrelid = pg_get_serial_sequence({}, {})::regclass",
+            postgres_literal(&settings.dialect.table(table)),
+            postgres_literal(&column.name)
+        );
+        if !available_rows(database, &sql).await?.is_empty() {
+            let problem =
+                "sessions cache the numbers of its sequence and use them out of order, so rows would be missed";
+            return Err(inexact::failure(
+                &column.name,
+                format_args!("{problem}; give the sequence `CACHE 1`, {remedy}"),
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// `None` if the mode follows only a number, and there is no new one.
@@ -142,7 +189,8 @@ async fn horizon(database: &mut dyn Database, settings: &Settings) -> Result<Tim
 }
 
 /// The transactions of PostgreSQL that have written to the table, or have drawn a number from a sequence that no other
-/// table owns. For a view, a query, or a table with partitions or children, any table counts.
+/// table owns. For a view, a query, or a table with partitions or children, any table counts. For an exact copy by
+/// timestamps, so does any transaction.
 async fn writers(
     database: &mut dyn Database,
     table: Option<&TableName>,
@@ -162,6 +210,19 @@ async fn writers(
         ),
         None => String::new(),
     };
+    // `now()` is the start of a transaction, so one that has not written yet can still add earlier rows. A backup only
+    // reads, and the transactions of connectors either only read or write at once. Autovacuum has no user.
+    let not_yet_writing = if settings.is_exact && settings.timestamp.is_some() && settings.delay.is_zero() {
+        format!(
+            "UNION SELECT l.virtualtransaction, l.pid
+            FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_stat_activity s ON s.pid = l.pid
+            WHERE l.locktype = 'virtualxid' AND l.granted AND s.datname = current_database()
+                AND s.usesysid IS NOT NULL AND s.pid <> pg_backend_pid()
+                AND s.application_name NOT IN ('pg_dump', 'Vltava') {unless_later}"
+        )
+    } else {
+        String::new()
+    };
     let sql = format!(
         "SELECT DISTINCT l.virtualtransaction, l.pid
         FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_class c ON c.oid = l.relation
@@ -173,7 +234,8 @@ async fn writers(
             AND (t.oid IS NULL OR c.oid = t.oid OR c.relkind = 'S' AND NOT EXISTS (
                 SELECT 1 FROM pg_catalog.pg_depend d WHERE d.classid = 'pg_catalog.pg_class'::regclass
                     AND d.objid = c.oid AND d.deptype IN ('a', 'i') AND d.refobjid <> t.oid))
-            {unless_later}"
+            {unless_later}
+        {not_yet_writing}"
     );
     let rows = all_rows(database, &sql).await?;
     Ok(rows.iter().map(|row| Writer { id: row[0].to_string(), process: decode::integer(&row[1]) }).collect())

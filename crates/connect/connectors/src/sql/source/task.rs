@@ -24,7 +24,7 @@ use types::Backoff;
 use super::config::Settings;
 use super::decode::{self, Decoder};
 use super::identity::{Identity, last_generated};
-use super::open_writes::OpenWrites;
+use super::open_writes::{self, OpenWrites};
 use super::query::{self, Position, Query};
 use super::watch::Watch;
 use crate::sql::connect;
@@ -166,6 +166,8 @@ struct Stream {
     would_repeat: bool,
     decoder: Option<Decoder>,
     open_writes: OpenWrites,
+    /// Whether [`open_writes::check_visibility`] has passed.
+    is_checked: bool,
     /// The position from which the configuration starts.
     initial: Position,
     /// Only for a table in the mode `incrementing`.
@@ -211,6 +213,7 @@ impl Stream {
             would_repeat: false,
             decoder: None,
             open_writes: OpenWrites::default(),
+            is_checked: false,
             next_end_check: Some(Instant::now()),
             table,
             initial,
@@ -242,6 +245,10 @@ impl Stream {
         let query = Query::new(self.table.as_ref(), columns, settings).map_err(Error::failed)?;
         // A decoder is valid only for the columns that it was made for.
         self.decoder.take_if(|decoder| decoder.columns != query.columns);
+        if !self.is_checked {
+            open_writes::check_visibility(database, self.table.as_ref(), &query, settings).await?;
+            self.is_checked = true;
+        }
         let limit = self.open_writes.limit(database, self.table.as_ref(), &query, self.position, settings).await?;
         let sql = query.sql(self.position, limit, settings);
         // The suffix (`query.suffix`) is the user's SQL, so the whole statement is checked to be a single SELECT.
@@ -294,8 +301,7 @@ impl Stream {
             "{cause} its rows up to the offset {last} are not read. To read them, stop the connector and reset its \
              offsets"
         );
-        // The worker shows this warning until a user dismisses it. `None` means that no snapshot can repair it.
-        settings.warnings.copy_differs(&format!("{table} (recreated)"), None, message);
+        settings.warnings.stop_at_difference(&format!("{table} (recreated)"), message);
     }
 
     /// Reports a table whose numbers end below the offset, because the rows up to there would never be read.

@@ -1,6 +1,7 @@
 //! The SQL source and sink against PostgreSQL, MariaDB and SQLite.
 
 mod created;
+mod exact;
 mod fidelity;
 mod partitions;
 mod replay;

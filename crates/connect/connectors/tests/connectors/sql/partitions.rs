@@ -539,6 +539,31 @@ async fn read_clears_a_column_that_the_source_has_lost_but_not_that_of_an_applic
 }
 
 #[tokio::test]
+async fn read_removes_rows_only_from_a_table_that_the_sink_has_created_or_may_empty() {
+    for (exists, is_exclusive, removes) in [(false, false, true), (true, false, false), (true, true, true)] {
+        for mut database in Database::each().await {
+            if exists {
+                database.execute("CREATE TABLE t (id INT PRIMARY KEY)").await;
+            }
+            let mut keys = vec![("connector.class", "sql-sink"), ("auto.evolve", "true")];
+            keys.extend(is_exclusive.then_some(("table.exclusive", "true")));
+            let (group, mut topic) = (Arc::new(Group { keys, ..Group::default() }), Topic::default());
+            topic.set_fields(0, &[]);
+            consume(group.clone(), &database, &topic, &mut random(1)).await;
+            database.execute("INSERT INTO t VALUES (9)").await;
+            topic.part = Some(Part::Row(1));
+            topic.set_fields(0, &[]);
+            topic.end(1, 1);
+            consume(group.clone(), &database, &topic, &mut random(1)).await;
+
+            assert_eq!(database.rows("SELECT id FROM t WHERE id = 9").await.is_empty(), removes);
+            let report = group.host.warnings().messages().remove("t (read)");
+            assert_eq!(report.is_some_and(|it| it.contains("table.exclusive") && it.ends_with("dismissal)")), !removes);
+        }
+    }
+}
+
+#[tokio::test]
 async fn table_that_is_created_from_a_trimmed_topic_is_a_difference() {
     let group = Arc::new(Group { keys: vec![("auto.evolve", "true")], is_trimmed: true, ..Group::default() });
     let mut topic = Topic::default();

@@ -435,3 +435,66 @@ async fn deleted_newest_row_and_recreated_view_are_not_reported() {
         assert!(host.warnings().messages().is_empty(), "{:?}", host.warnings().messages());
     }
 }
+
+const SHORT_NAME: (&str, &str) = ("connector.class", "sql-source");
+
+#[tokio::test]
+async fn short_name_keeps_microseconds() {
+    for mut database in [Database::postgres().await, Database::mariadb().await].into_iter().flatten() {
+        let (civil, zoned) = match database {
+            Database::Postgres(_) => ("TIMESTAMP", "TIMESTAMPTZ"),
+            _ => ("DATETIME", "TIMESTAMP"),
+        };
+        let sql = format!(
+            "SET time_zone = '+00:00'; CREATE TABLE t (a {civil}(6), b {zoned}(6), c TIME(6), d {civil}(3), e {civil}(6));
+            INSERT INTO t VALUES ('1969-12-31 23:59:59.99975', '2024-01-01 00:00:00.123456', '00:00:01.000002',
+                '1970-01-01 00:00:01.5', '9999-12-31 23:59:59.999999')"
+        );
+        let is_postgres = matches!(database, Database::Postgres(_));
+        database.execute(&if is_postgres { sql.replace("time_zone = '+00:00'", "TIME ZONE 'UTC'") } else { sql }).await;
+        let mut source = Source::start(&database, &Arc::default(), &[SHORT_NAME, ("mode", "bulk")]).await;
+        let expected = r#"{"a":-250,"b":"2024-01-01T00:00:00.123456Z","c":1000002,"d":1500,"e":253402300799999999}"#;
+        assert_eq!(source.json().await, expected);
+        assert!(source.host.warnings().messages().is_empty());
+    }
+}
+
+#[tokio::test]
+async fn short_name_fails_at_a_changed_value_unless_a_key_asks_for_the_change() {
+    let mut database = Database::sqlite();
+    database.execute("CREATE TABLE t (b BOOLEAN); INSERT INTO t VALUES (2)").await;
+    database.execute("CREATE TABLE u (at TIMESTAMP); INSERT INTO u VALUES ('2024-01-01 00:00:00.123456')").await;
+    for (table, granularity, fails) in
+        [("t", "connect_logical", true), ("u", "adaptive", true), ("u", "connect_logical", false)]
+    {
+        let own = [SHORT_NAME, ("mode", "bulk"), ("table.whitelist", table), ("timestamp.granularity", granularity)];
+        let outcome = Source::start(&database, &Arc::default(), &own).await.poll().await;
+        assert_eq!(outcome.is_err_and(|error| error.message.contains("(changed)")), fails, "{table} {granularity}");
+    }
+}
+
+#[tokio::test]
+async fn short_name_waits_for_a_transaction_that_has_not_written_yet_in_postgres() {
+    let Some(Database::Postgres(server)) = Database::postgres().await else { return };
+    server.execute("CREATE TABLE t (id INT, at TIMESTAMPTZ NOT NULL DEFAULT now())").await;
+    let late = server.connect().await;
+    late.batch_execute("BEGIN; SELECT 1").await.unwrap();
+    server.execute("INSERT INTO t VALUES (2)").await;
+
+    let mut database = Database::Postgres(server);
+    let own = [SHORT_NAME, ("mode", "timestamp"), ("timestamp.column.name", "at")];
+    let mut source = Source::start(&database, &Arc::default(), &own).await;
+    // The source ends each read with a rollback.
+    let has_read = "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND query = 'ROLLBACK'";
+    tokio::time::timeout(testkit::DEADLINE, async { while database.rows(has_read).await.is_empty() {} }).await.unwrap();
+    late.batch_execute("INSERT INTO t VALUES (1); COMMIT").await.unwrap();
+    assert_eq!(source.ids().await, [1, 2]);
+}
+
+#[tokio::test]
+async fn short_name_rejects_a_sequence_with_a_cache() {
+    let Some(mut database) = Database::postgres().await else { return };
+    database.execute("CREATE TABLE t (id INT GENERATED ALWAYS AS IDENTITY (CACHE 10) PRIMARY KEY)").await;
+    let mut source = Source::start(&database, &Arc::default(), &[SHORT_NAME, ("mode", "incrementing")]).await;
+    assert!(source.poll().await.unwrap_err().message.contains("CACHE 1"));
+}

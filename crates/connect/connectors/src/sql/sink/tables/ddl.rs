@@ -7,9 +7,10 @@ use tokio_postgres::error::SqlState;
 
 use super::{NO_COLUMN, position};
 use crate::sql::database::{Column, Database, find_column};
-use crate::sql::sink::change::{Change, Field};
+use crate::sql::sink::change::{Change, Field, is_captured};
 use crate::sql::sink::config::{Action, Settings};
 use crate::sql::sink::key_types::KeyTypes;
+use crate::sql::sink::reads::{CREATED_ID, Names, Stage};
 use crate::sql::sink::{evolve, retype};
 
 /// The sink adds no column beyond this many, which all three databases allow.
@@ -54,6 +55,9 @@ pub(super) async fn load(
     }
     if let Some(columns) = &columns {
         report_rename(columns, change, settings);
+    } else if settings.creates_tables && !settings.owns_tables && may_be_swept(change) {
+        // The entry comes first, because a task that is killed after the creation would not come here again.
+        Names::new(name, CREATED_ID, dialect).log(database, CREATED_ID, &[], dialect).await?;
     }
 
     // Each pass runs one statement and reads the table again, until the table can take the change.
@@ -85,10 +89,19 @@ pub(super) async fn load(
     Ok(columns)
 }
 
+/// Whether a new read of the source may remove rows from the change's table.
+fn may_be_swept(change: &Change<'_>) -> bool {
+    change.is_mirrored && (change.part.is_some() || is_captured(change.record))
+}
+
 /// A renamed field gets a new column, which is null in the earlier rows until the connector reads the table again.
 pub(super) fn report_rename(columns: &[Column], change: &Change<'_>, settings: &Settings) {
     // A record that announces a read or belongs to one needs no report, because that read fills the column.
-    if !change.may_evolve || !matches!(change.part, None | Some(Part::Reported)) {
+    // After a read without rows, there are no earlier rows.
+    if !change.may_evolve
+        || !matches!(change.part, None | Some(Part::Reported))
+        || change.logged.stage == Stage::Emptied
+    {
         return;
     }
     let is_new = |field: &&Field<'_>| find_column(columns, field.name).is_none();
@@ -100,8 +113,7 @@ pub(super) fn report_rename(columns: &[Column], change: &Change<'_>, settings: &
              with --replace",
             field.name
         );
-        // `None` means that the report names no source table whose snapshot would repair the copy.
-        settings.warnings.copy_differs(&format!("{} (renamed)", change.table), None, message);
+        settings.warnings.stop_at_difference(&format!("{} (renamed)", change.table), message);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Applies a truncate, or the end of a new read, once all partitions of its topic have reached it.
 //!
-//! The parent module explains why these records wait, and what a difference (`copy_differs`) is.
+//! The parent module explains why these records wait, and what a difference is.
 
 use connect_api::read::End;
 use connect_api::{Result, SinkRecord};
@@ -56,11 +56,9 @@ impl SqlSinkTask {
                         if committed.iter().skip(count).any(Option::is_some) {
                             let message = "the topic has got further partitions since a truncate, which may have deleted \
                                 their rows; take a snapshot of the source";
-                            self.settings.warnings.copy_differs(
-                                &format!("{} (truncate)", partition.topic),
-                                None,
-                                message,
-                            );
+                            self.settings
+                                .warnings
+                                .stop_at_difference(&format!("{} (truncate)", partition.topic), message);
                         }
                         match self.write(&[&truncate], &[], MOVE_TIMEOUT).await {
                             // The truncate of the referencing table may be the next one in this loop.
