@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::head::Head;
-use super::{FILE, failed, not_regular};
+use super::{FILE, failed, not_regular, rotation};
 
 /// The size of a new read buffer.
 const READ_BYTES: usize = 256 << 10;
@@ -142,17 +142,25 @@ impl Follower {
         let mut file = File::open(&path).await.map_err(|error| failed("open", &path, error))?;
         // At position 0, nothing has been read, so it does not matter whether the file is the same.
         let stored = self.stored.take().filter(|_| self.position > 0);
-        if file.metadata().await.is_ok_and(|metadata| metadata.len() < self.position) {
-            self.report_unread();
-            return Ok(Some(Progress::Truncated));
-        }
-
+        let is_shorter = file.metadata().await.is_ok_and(|metadata| metadata.len() < self.position);
         // `Head::read` reads up to 16 KiB from the file's start, and then seeks to its second argument. The file is the
         // same if these bytes begin with those of the stored fingerprint.
         self.head = Head::read(&mut file, 0).await.map_err(|error| failed("read", &path, error))?;
-        if stored.is_some_and(|stored| !self.head.starts_with(&stored)) {
-            self.report_unread();
-            return Ok(Some(Progress::Replaced));
+        if is_shorter || stored.as_ref().is_some_and(|stored| !self.head.starts_with(stored)) {
+            let rotated = match &stored {
+                Some(stored) => rotation::find(&path, stored, self.position, &*self.files).await,
+                None => None,
+            };
+            let Some(rotated) = rotated else {
+                let position = self.position;
+                self.report_unread(format_args!("if the old file had lines after byte {position}, they were not sent"));
+                return Ok(Some(if is_shorter { Progress::Truncated } else { Progress::Replaced }));
+            };
+            if let Some(later) = &rotated.later {
+                self.report_unread(format_args!("the lines of {} are not sent", later.display()));
+            }
+            // At this file's end, `check` finds that the name belongs to another one.
+            (file, self.head) = (rotated.file, rotated.head);
         }
 
         // The task appends each further line to `head`, so it must end at the position.
@@ -173,16 +181,9 @@ impl Follower {
         Ok(None)
     }
 
-    /// Reports that the stored position is in a replaced or truncated file, so lines after it may be lost.
-    fn report_unread(&self) {
-        let message = format_args!(
-            "the file was replaced or truncated while the task was down; if the old file had lines after byte {}, they \
-             were not sent",
-            self.position
-        );
-        // The worker shows this difference until a user dismisses it. `None` names no table that a snapshot could
-        // repair.
-        self.warnings.copy_differs(&format!("{} (replaced)", self.name), None, message);
+    fn report_unread(&self, effect: impl std::fmt::Display) {
+        let message = format_args!("the file was replaced or truncated while the task was down; {effect}");
+        self.warnings.stop_at_difference(&format!("{} (replaced)", self.name), message);
     }
 
     /// Appends to `buffer`, and returns whether the file had more bytes.

@@ -2,6 +2,7 @@
 
 mod head;
 mod input;
+mod rotation;
 mod sink;
 mod source;
 #[cfg(test)]

@@ -85,7 +85,7 @@ impl Connector for FileSource {
             let offset = context.host.offset(&partition).await?;
             position = offset.as_ref().map_or(Ok(0), position_of)?;
             // The follower opens the file at its first read, and continues at `position`. If the file is shorter than
-            // that, or its start does not match the `stored` fingerprint, the task reads it from the beginning. The
+            // that, or its start does not match the `stored` fingerprint, the task first finishes the rotated file. The
             // offsets of Apache's connector have no fingerprint.
             let stored = offset.as_ref().and_then(|offset| offset.get(FINGERPRINT)?.as_str()).map(str::to_owned);
             file = Some((Follower::new(name, files.clone(), position, stored, config.warnings().clone()), partition));

@@ -188,3 +188,32 @@ async fn sink_follows_its_name_and_commits_nothing_to_a_deleted_file() {
     fs::remove_file(&path).unwrap();
     assert!(task.flush(SinkOffsets::new()).await.unwrap_err().message.contains("was deleted"));
 }
+
+#[tokio::test]
+async fn source_finishes_a_file_that_was_rotated_while_it_was_down() {
+    for (is_copied, is_rotated_twice) in [(false, false), (true, false), (false, true)] {
+        let (directory, path, host) = setup();
+        append(&path, b"a\n");
+        assert_eq!(poll(&host, &mut source(&host, &path).await).await, ["a"]);
+        append(&path, b"unread\n");
+        let rotated = directory.path().join("lines.txt.2");
+        if is_copied {
+            fs::copy(&path, rotated).unwrap();
+        } else {
+            fs::rename(&path, rotated).unwrap();
+        }
+        append(&directory.path().join("lines-of-another.txt"), b"other\n");
+        if is_rotated_twice {
+            append(&directory.path().join("lines.txt.1"), b"between\n");
+        }
+        fs::write(&path, "new\n").unwrap();
+
+        let mut task = source(&host, &path).await;
+        for lines in [&["unread"][..], &[], &["new"]] {
+            assert_eq!(poll(&host, &mut task).await, lines);
+        }
+        let warnings = Vec::from_iter(host.warnings().messages().into_values());
+        assert_eq!(warnings.len(), usize::from(is_rotated_twice));
+        assert!(warnings.iter().all(|it| it.ends_with("lines.txt.1 are not sent (needs a dismissal)")), "{warnings:?}");
+    }
+}
