@@ -13,6 +13,8 @@ use connect_api::CommittedOffset;
 const PREFIX: &str = "s3-plan-1 ";
 /// Brokers accept 4096 bytes of metadata by default.
 const MAX_METADATA_BYTES: usize = 4000;
+/// The number of files that fit into the metadata, if the window spans fewer than a billion offsets.
+pub(super) const MAX_FILES: usize = 200;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Plan {

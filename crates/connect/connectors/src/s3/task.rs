@@ -15,7 +15,7 @@ use futures_util::future::{join_all, try_join_all};
 
 use super::budget::{Account, Usage};
 use super::config::{Settings, Tombstones};
-use super::plan::Plan;
+use super::plan::{self, Plan};
 use super::reuse::{Attempt, Uploader, Write};
 use super::store::Object;
 use super::window::{Encoder, Entry, Window};
@@ -143,6 +143,7 @@ impl Writer {
 
         // The string is taken out so that `buffer` can borrow `self`, and put back to reuse its allocation.
         let mut directory = std::mem::take(&mut self.directory);
+        let earlier_files = partition.window.file_count();
         match self.buffer(record, partition, now_ms, &mut directory).await {
             // `reject` returns the error unless `errors.tolerance=all` lets the worker skip the record.
             Err(error) if error.kind == ErrorKind::Data => self.host.reject(record, error).await?,
@@ -155,8 +156,10 @@ impl Writer {
         let rotation = &self.settings.rotation;
         let window = &partition.window;
         let is_full = reaches(rotation.records, window.records) || reaches(rotation.bytes, window.largest_file);
+        // A replay needs the plan for the name of each file whose first record compaction has removed.
+        let fills_plan = earlier_files < plan::MAX_FILES && window.file_count() == plan::MAX_FILES;
         // In a replay, only the plan decides where the window ends.
-        if is_full && partition.plan.is_none() {
+        if partition.plan.is_none() && (is_full || (fills_plan && self.host.is_compacted(&name.topic).await)) {
             self.upload(name, partition).await?;
         }
         Ok(())

@@ -109,6 +109,10 @@ impl Window {
         self.files.first().map(|file| file.first_offset)
     }
 
+    pub(super) fn file_count(&self) -> usize {
+        self.files.len()
+    }
+
     /// Whether the entry's directory has a file with another schema.
     pub(super) fn changes_schema(&self, entry: &Entry<'_>, settings: &Settings) -> bool {
         self.current.get(entry.directory).is_some_and(|index| !self.accepts(*index, entry, settings))

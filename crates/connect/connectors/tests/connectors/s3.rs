@@ -476,3 +476,48 @@ async fn canned_acl_is_a_signed_header_of_the_upload() {
     assert_eq!(headers["x-amz-acl"], "bucket-owner-full-control");
     assert!(headers["authorization"].to_str().unwrap().contains(";x-amz-acl;"));
 }
+
+/// The host of a sink whose topic is compacted or not.
+struct WithPolicy {
+    is_compacted: bool,
+}
+
+#[async_trait]
+impl TaskHost for WithPolicy {
+    async fn offset(&self, _: &SourcePartition) -> Result<Option<SourceOffset>> {
+        Ok(None)
+    }
+
+    async fn interrupted(&self) {}
+
+    async fn reject(&self, _: &SinkRecord, error: Error) -> Result<()> {
+        Err(error)
+    }
+
+    async fn commit(&self, _: SinkOffsets) -> Result<()> {
+        Ok(())
+    }
+
+    async fn is_compacted(&self, _: &str) -> bool {
+        self.is_compacted
+    }
+
+    fn set_detail(&self, _: &str, _: serde_json::Value) {}
+}
+
+#[tokio::test]
+async fn window_of_a_compacted_topic_ends_when_its_plan_is_full() {
+    for (is_compacted, uploaded) in [(true, 200), (false, 0)] {
+        let Some(bucket) = Bucket::create().await else { return };
+        let own = [("partitioner.class", "FieldPartitioner"), ("partition.field.name", "n"), ("flush.size", "1000")];
+        let properties =
+            config(&bucket, &own).into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let connector = crate::connector("s3-sink");
+        let config = Config::parse(&connector.description().keys, &properties).unwrap();
+        let context = ConnectorContext::new("plans", config, Arc::new(TestHost::default()));
+        let task = connector.start(TaskContext::new(context, 0, Arc::new(WithPolicy { is_compacted }))).await;
+        let mut task = sinks::sink(task.unwrap());
+        task.put(&records("t", (0..210).map(|number| plain(&format!(r#"{{"n":{number}}}"#))))).await.unwrap();
+        assert_eq!(task.flush(offsets(210)).await.unwrap(), offsets(uploaded));
+    }
+}
