@@ -9,6 +9,7 @@ use connector_support::net::{self, ConfiguredFile, TlsFiles, Verify};
 use reqwest::Url;
 use rumqttc::{
     Connect, ConnectReturnCode, Login, Packet, PubAck, Publish, QoS, Subscribe, SubscribeFilter, SubscribeReasonCode,
+    Unsubscribe,
 };
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -135,9 +136,17 @@ impl Connection {
         let qos = if config.integer("mqtt.qos") == Some(0) { QoS::AtMostOnce } else { QoS::AtLeastOnce };
         let paths = config.list("mqtt.topics").into_iter().map(|path| if is_trial { unshared(path) } else { path });
         let filters = paths.map(|path| SubscribeFilter::new(path.to_owned(), qos));
-        // SUBSCRIBE is the only packet for which this client chooses an id, so the packet id `pkid` is constant.
+        // This client chooses ids only for one SUBSCRIBE and one UNSUBSCRIBE, so the packet id `pkid` is constant.
         connection.send([Packet::Subscribe(Subscribe { pkid: 1, filters: filters.collect() })]).await?;
         Ok(connection)
+    }
+
+    /// Removes these filters from the session. It does not wait for the UNSUBACK.
+    pub(super) async fn unsubscribe(&mut self, topics: Vec<String>) -> Result<()> {
+        if topics.is_empty() {
+            return Ok(());
+        }
+        self.send([Packet::Unsubscribe(Unsubscribe { pkid: 2, topics })]).await
     }
 
     /// Waits for messages, and sends the keep-alive pings meanwhile. It returns no messages once `interrupted`

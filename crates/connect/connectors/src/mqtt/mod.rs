@@ -15,6 +15,8 @@ use rumqttc::{Publish, QoS};
 use connection::{Connection, Server};
 
 const CLASS: &str = "io.confluent.connect.mqtt.MqttSourceConnector";
+/// The field of the session's offset that has its filters, separated by commas.
+const FILTERS: &str = "filters";
 
 pub(crate) struct MqttSource;
 
@@ -87,14 +89,24 @@ impl Connector for MqttSource {
         }
 
         // The MQTT server keeps the position, so the source offset of this partition only records that a session
-        // exists.
+        // exists, and its filters.
         let session =
             SourcePartition::from_iter([("client.id".to_owned(), connection::client_id(&context.connector).into())]);
         // A trial only shows sample records, and uses a temporary session.
         let is_persistent = !context.is_trial && !config.flag("mqtt.clean.session.enabled");
         // Read before the connection, which creates the session.
-        let had_session = is_persistent && context.host.offset(&session).await?.is_some();
-        let connection = Connection::open(&context.connector, context.is_trial).await?;
+        let stored = if is_persistent { context.host.offset(&session).await? } else { None };
+        let had_session = stored.is_some();
+        let mut connection = Connection::open(&context.connector, context.is_trial).await?;
+        let filters = config.list("mqtt.topics");
+        let old_filters = stored.as_ref().and_then(|stored| stored.get(FILTERS)?.as_str()).unwrap_or_default();
+        // The session keeps a subscription until the client ends it.
+        let removed = old_filters.split(',').filter(|filter| !filter.is_empty() && !filters.contains(filter));
+        connection.unsubscribe(removed.map(str::to_owned).collect()).await?;
+        let offset = SourceOffset::from_iter([
+            ("session".to_owned(), true.into()),
+            (FILTERS.to_owned(), filters.join(",").into()),
+        ]);
         // `is_resumed` is the server's report that it has a session for this client id.
         if had_session && !connection.is_resumed {
             let message = "the MQTT server has lost the session, so messages from while the task was down are missing; \
@@ -106,7 +118,7 @@ impl Connector for MqttSource {
 
         Ok(Task::Source(Box::new(Subscription {
             connection,
-            new_session: (is_persistent && !had_session).then_some(session),
+            new_session: (is_persistent && stored.as_ref() != Some(&offset)).then_some((session, offset)),
             topic: context.connector.config.text("kafka.topic").into(),
             host: context.host,
             schemas: [Type::String, Type::Bytes, Type::Int32, Type::Boolean].map(Schema::of),
@@ -119,8 +131,8 @@ impl Connector for MqttSource {
 struct Subscription {
     host: Arc<dyn TaskHost>,
     connection: Connection,
-    /// The first batch gives it an offset, from which later tasks know that the server must have the session.
-    new_session: Option<SourcePartition>,
+    /// The first batch stores this offset, from which later tasks know that the server must have the session.
+    new_session: Option<(SourcePartition, SourceOffset)>,
     topic: Text,
     /// The schemas for text, bytes, a number and a flag, in this order.
     schemas: [Schema; 4],
@@ -148,9 +160,8 @@ impl Subscription {
 #[async_trait]
 impl SourceTask for Subscription {
     async fn poll(&mut self) -> Result<SourceBatch> {
-        if let Some(session) = self.new_session.take() {
-            let exists = SourceOffset::from_iter([("session".to_owned(), true.into())]);
-            return Ok(SourceBatch { offsets: vec![(session, Some(exists))], ..SourceBatch::default() });
+        if let Some((session, offset)) = self.new_session.take() {
+            return Ok(SourceBatch { offsets: vec![(session, Some(offset))], ..SourceBatch::default() });
         }
 
         // `interrupted` completes when the worker wants this poll to return.

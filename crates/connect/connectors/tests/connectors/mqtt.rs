@@ -29,8 +29,12 @@ impl Mosquitto {
     }
 
     async fn subscribe(&self, host: &Arc<TestHost>) -> Box<dyn SourceTask> {
+        self.subscribe_to(host, "sensors/#").await
+    }
+
+    async fn subscribe_to(&self, host: &Arc<TestHost>, filters: &str) -> Box<dyn SourceTask> {
         let uri = format!("tcp://127.0.0.1:{}", self.1);
-        let config = [("mqtt.server.uri", &*uri), ("mqtt.topics", "sensors/#")];
+        let config = [("mqtt.server.uri", &*uri), ("mqtt.topics", filters)];
         match host.start(&*crate::connector("mqtt-source"), &config).await.unwrap() {
             Task::Source(task) => task,
             Task::Sink(_) => panic!("a sink"),
@@ -102,4 +106,21 @@ async fn trial_does_not_join_a_shared_subscription() {
     // A shared subscription gets no retained messages.
     let batch = tokio::time::timeout(testkit::DEADLINE, task.poll()).await.unwrap().unwrap();
     assert_eq!(batch.records[0].key.value.to_string(), "sensors/r");
+}
+
+#[tokio::test]
+async fn removed_filter_leaves_the_session() {
+    let Some(server) = Mosquitto::start().await else { return };
+    assert!(server.publish(&["-t", "sensors/r", "-r", "-m", "retained"]));
+    let host = Arc::<TestHost>::default();
+    for (filters, expected) in
+        [("old/#,sensors/#", &["old/a first", "sensors/a last"][..]), ("sensors/#", &["sensors/a last"])]
+    {
+        let mut task = server.subscribe_to(&host, filters).await;
+        host.store(&task.poll().await.unwrap());
+        until(&mut *task, "retained", true).await;
+        assert!(server.publish(&["-t", "old/a", "-m", "first"]) && server.publish(&["-t", "sensors/a", "-m", "last"]));
+        assert_eq!(until(&mut *task, "last", true).await, expected);
+        task.stop().await;
+    }
 }
