@@ -31,7 +31,7 @@ def sell(variables: dict[str, str], *sales: tuple[str, int]) -> None:
 def await_totals(variables: dict[str, str], topic: str, job: subprocess.Popen[bytes], wanted: dict[str, int]) -> None:
     def totals() -> dict[str, int]:
         assert job.poll() is None, f"the job has ended; see {LOGS}"
-        rows = map(json.loads, vltava(variables, "consume", topic, "--committed").splitlines())
+        rows = map(json.loads, vltava(variables, "consume", topic, "--no-wait").splitlines())
         return {row["product"]: row["cents"] for row in rows}
 
     wait_for(f"the totals {wanted}", totals, 2 * TIMEOUT_SECONDS, until=lambda found: found == wanted, max_delay=1)

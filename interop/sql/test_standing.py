@@ -282,7 +282,7 @@ def test_earliest_is_the_first_record(sql, judge):
 
 
 def written(sql, topic):
-    arguments = [VLTAVA, "consume", topic, "--committed", "-b", sql.node.address]
+    arguments = [VLTAVA, "consume", topic, "--no-wait", "-b", sql.node.address]
     lines = subprocess.run(arguments, capture_output=True, text=True, check=True).stdout.splitlines()
     return [json.loads(line) for line in lines]
 

@@ -136,7 +136,12 @@ fn records_are_encoded_and_decoded_and_bad_ones_are_reported() {
     let (_, error) = shop.run(1, "produce t --subject t-value", "{\"id\":2}\n{\"id\":\"x\"}\n");
     assert!(error.contains("line 2") && error.contains("at id"), "{error}");
 
-    let (out, warnings) = shop.run(0, "consume t --format %k=%s\\n", "");
+    let (out, error) = shop.run(1, "consume t --group g", "");
+    assert!(out == "{\"id\":1}\n" && error.contains("cannot decode the value at offset 1 of t-0"), "{out}{error}");
+    assert_eq!(shop.json(0, "consume t --group g -n 1")["offset"], 1);
+    shop.run(1, "consume t --csv", "");
+    assert!(shop.run(1, "consume t --from 2 --filter value.id==2", "").1.contains("--keep-undecoded"));
+    let (out, warnings) = shop.run(0, "consume t --keep-undecoded --format %k=%s\\n", "");
     assert_eq!(out, "{\"name\":\"k\"}={\"id\":1}\n=\0\0\0\0\x63\x02\n=\0\0\0\0\x02\x02\x02\n=plain\n={\"id\":2}\n");
     assert!(warnings.contains("offset 1 of t-0") && warnings.contains("offset 2 of t-0"), "{warnings}");
     assert_eq!(shop.ok("consume t -n 1 --raw"), "\0\0\0\0\x02\x02\n");

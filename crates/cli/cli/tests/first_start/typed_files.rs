@@ -90,9 +90,14 @@ fn a_missing_value_is_never_invented_and_a_failed_check_registers_nothing() {
     };
     let at = |at: Value| json!({"id": 1, "paid": true, "at": at, "tags": []});
     assert!(warnings("row.proto", 0, json!({"paid": true})).contains("id is missing"));
-    assert!(warnings("row.avsc", 0, at(json!(1_767_225_600))).contains("is in the year 1970"));
+    assert!(warnings("row.avsc", 1, at(json!(1_767_225_600))).contains("is in the year 1970"));
+    shop.run(0, "produce row.avsc --schema row.avsc --no-time-check", &at(json!(1_767_225_600)).to_string());
+    for placeholder in [0, 253_402_214_400_000_i64] {
+        warnings("row.avsc", 0, at(json!(placeholder)));
+    }
     assert!(warnings("row.avsc", 1, at(json!("2026-03-04T12:30:00.123456Z"))).contains("more digits"));
-    assert!(warnings("row.json", 0, at(json!("soon"))).contains("does not have its `format`"));
+    assert!(warnings("row.json", 1, at(json!("soon"))).contains("does not have its `format`"));
+    shop.run(0, "produce row.json --schema row.json --no-time-check", &at(json!("soon")).to_string());
     shop.write("count.avsc", r#"{"type":"record","name":"C","fields":[{"name":"n","type":"int","default":0}]}"#);
     assert!(warnings("count.avsc", 0, json!({})).contains("n is missing, and gets its default"));
     assert!(shop.run(1, "produce row.avsc --schema note.avsc --dry-run", "").1.contains("not compatible"));
@@ -251,6 +256,7 @@ fn a_reload_gives_an_old_record_the_defaults_of_later_fields() {
     shop.run(0, "produce t --schema 2.avsc", new);
     shop.run(0, "produce u --csv --subject t-value", &shop.ok("consume t --csv --fields value.*"));
     assert_eq!(shop.ok("consume u"), format!("{{\"id\":1,\"a\":\"EUR\",\"b\":7,\"c\":\"x\"}}\n{new}"));
+    assert_eq!(shop.ok("consume t --csv --fields offset,value.c"), "\"offset\",\"value.c\"\n0,\"x\"\n1,\n");
 }
 
 #[test]

@@ -44,7 +44,7 @@ impl Pair {
             "the records are copied",
             async || {
                 tokio::time::sleep(LOOK_INTERVAL).await;
-                self.target.try_run(&format!("vltava consume {topic}")).stdout
+                self.target.try_run(&format!("vltava consume {topic} -X isolation.level=read_uncommitted")).stdout
             },
             values.as_bytes(),
         )

@@ -196,5 +196,13 @@ async fn a_correction_goes_to_the_partition_that_has_its_key() {
     assert!(places.lines().count() == 25 && places.lines().all(|it| rows.lines().any(|row| row == it)), "{places}");
 
     user.run("topics alter t --partitions 4").succeeded();
-    assert!(user.run("produce t --csv rows --key-column key").succeeded().err.contains("--partition-column"));
+    user.run("produce t --csv rows --key-column key").failed_with("--partitioner crc32");
+    assert_eq!(user.run("consume t").succeeded().out.lines().count(), 25);
+    user.run("produce t --csv rows --key-column key --partitioner crc32").succeeded();
+
+    // One key is enough, and murmur2 puts this one elsewhere.
+    user.run("topics create small --partitions 3 --config cleanup.policy=compact").succeeded();
+    piped(&user, "produce small --key 2 --partitioner crc32", "old").succeeded();
+    assert!(piped(&user, "produce small --key 2", "new").succeeded().err.contains("CRC32"));
+    assert_eq!(user.run("consume small --partition 1").succeeded().out, "old\nnew\n");
 }

@@ -1,6 +1,10 @@
 //! Which records `consume` prints, and what becomes of control characters in records and names.
 
+use std::process::Stdio;
+use std::time::Duration;
+
 use testkit::on_terminal;
+use tokio::io::{AsyncBufReadExt, BufReader};
 use vltava_client::{Producer, ProducerConfig, ProducerRecord};
 
 use crate::terminal::user::User;
@@ -24,7 +28,7 @@ async fn the_last_records_are_counted_without_transaction_markers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_isolation_level_of_a_file_hides_aborted_records() {
+async fn the_isolation_level_of_a_file_shows_aborted_records() {
     let user = User::with_orders(&[]).await;
     let config = ProducerConfig::new(user.broker.address().to_string()).transactional_id(Some("t".to_owned()));
     let producer = Producer::new(config).expect("a valid configuration");
@@ -33,13 +37,14 @@ async fn the_isolation_level_of_a_file_hides_aborted_records() {
     let delivery = producer.send(ProducerRecord::to("orders").value("aborted")).await.expect("accepted");
     delivery.await.expect("written");
     producer.abort_transaction().await.expect("aborted");
-    user.write("client", "isolation.level=read_committed");
-    assert_eq!(user.run("consume orders").succeeded().out, "aborted\n");
-    assert_eq!(user.run("consume orders --command-config client").succeeded().out, "");
+    user.write("client", "isolation.level=read_uncommitted");
+    assert_eq!(user.run("consume orders").succeeded().out, "");
+    assert_eq!(user.run("consume orders --command-config client").succeeded().out, "aborted\n");
+    assert_eq!(user.run("consume orders --command-config client --committed").succeeded().out, "");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lookups_and_exports_leave_out_aborted_records_and_name_an_open_transaction() {
+async fn lookups_and_exports_leave_out_aborted_records() {
     let user = User::with_orders(&[]).await;
     user.write("line", "kept");
     user.run("produce orders line -k ada -p 0").succeeded();
@@ -48,8 +53,6 @@ async fn lookups_and_exports_leave_out_aborted_records_and_name_an_open_transact
     producer.init_transactions().await.unwrap();
     producer.begin_transaction().unwrap();
     producer.send(ProducerRecord::to("orders").partition(0).key("ada").value("aborted")).await.unwrap().await.unwrap();
-    assert!(user.run("consume orders --csv").succeeded().err.contains("an open transaction hides"));
-
     producer.abort_transaction().await.unwrap();
     for flags in [
         "--key ada --last 1",
@@ -66,12 +69,59 @@ async fn lookups_and_exports_leave_out_aborted_records_and_name_an_open_transact
         let out = user.run(&format!("consume orders {flags}")).succeeded().out;
         assert!(out.contains("kept") && !out.contains("aborted"), "{flags}: {out}");
     }
-    assert_eq!(user.run("consume orders").succeeded().out, "kept\naborted\n");
+    assert_eq!(user.run("consume orders").succeeded().out, "kept\n");
     assert!(user.run("consume orders --json --set isolation.level=read_uncommitted").out.contains("aborted"));
 
     user.write("export", "{\"value\":\"a\",\"transaction\":\"aborted\"}\n{\"value\":\"b\"}\n");
     assert!(user.run("produce copy export --json-lines").succeeded().err.contains("marked as aborted"));
     assert_eq!(user.run("consume copy").succeeded().out, "b\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn consume_waits_for_an_open_transaction_that_hides_selected_records() {
+    let user = User::with_orders(&[]).await;
+    user.write("old", "old");
+    user.write("new", "new");
+    user.run("produce orders old -k ada -p 0").succeeded();
+    let mut config = ProducerConfig::new(user.broker.address().to_string()).transactional_id(Some("t".to_owned()));
+    config.transaction_timeout = Duration::from_mins(15);
+    let producer = Producer::new(config).unwrap();
+    producer.init_transactions().await.unwrap();
+    producer.begin_transaction().unwrap();
+    producer.send(ProducerRecord::to("orders").partition(0).key("bob").value("open")).await.unwrap().await.unwrap();
+    user.run("produce orders new -k ada -p 0").succeeded();
+
+    for flags in ["--count 1", "--to 1", "--no-wait", "--current --no-wait", "--last 1 --no-wait"] {
+        assert_eq!(user.run(&format!("consume orders {flags}")).succeeded().out, "old\n", "{flags}");
+    }
+    for (flags, printed) in [("--group g", "old\n"), ("--current", ""), ("--last 1", "")] {
+        let outcome = user.run(&format!("consume orders {flags} --timeout-ms {}", testkit::short_timeout_ms()));
+        assert_eq!(outcome.failed_with("hides the records of orders-0 from offset 1").out, printed, "{flags}");
+    }
+
+    let mut command = tokio::process::Command::from(user.command("consume orders"));
+    let mut child = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let mut next = async || testkit::in_time("a record or the end", lines.next_line()).await.unwrap();
+    assert_eq!(next().await.unwrap(), "old");
+    producer.abort_transaction().await.unwrap();
+    assert_eq!([next().await, next().await], [Some("new".to_owned()), None]);
+    assert!(child.wait().await.unwrap().success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_that_seems_to_have_a_schema_is_not_searched_or_split_into_fields_as_bytes() {
+    let user = User::with_orders(&[]).await;
+    // The key is a time as a `long`, which also looks like the wire format.
+    user.write("record", r#"{"key": {"base64": "AAABjwAAAAA="}, "value": {"base64": "AAAAAAEC"}}"#);
+    user.run("produce orders record --json-lines -p 0").succeeded();
+    for flags in ["--filter value.id==1", "--fields value.id", "--csv --fields value.*"] {
+        user.run(&format!("consume orders {flags}")).failed_with("cannot decode the value at offset 0 of orders-0");
+        user.run(&format!("consume orders {flags} --keep-undecoded")).succeeded();
+    }
+    for flags in ["--filter key==1", "--csv", "--json", "--long", "--format %s"] {
+        user.run(&format!("consume orders {flags}")).succeeded();
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -11,6 +11,7 @@ mod unseen;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
 use terminal::connect::settings::Settings;
@@ -25,12 +26,12 @@ use vltava_client::{Admin, AdminError, Consumer, ConsumerConfig, IsolationLevel,
 use self::chosen::Chosen;
 use self::output::{Form, Printer};
 pub(super) use self::selector::Selector;
-use super::last;
 use super::produce::PROGRESS;
 use super::reading::{Ends, Outcome};
 use super::registry::Registry;
 use super::sharing::Acknowledgement;
 use super::template::Template;
+use super::{last, open_transactions};
 
 /// Consume records from topics.
 #[derive(Debug, Args)]
@@ -43,8 +44,8 @@ offset and timestamp; value[\"unit price\"] has a name with spaces or dots. A fi
 In --fields, value.* stands for all members, `value.total as total` renames a field, and
 integer(key) prints a binary integer as a number.
 
-Like Kafka's consumer, the plain command also prints aborted records. A flag that looks up
-records or formats them leaves those out.
+It prints only committed records, and waits for open transactions. To print the records of open
+and aborted ones too, add --set isolation.level=read_uncommitted.
 
 Examples:
   vltava consume orders                                   all existing records
@@ -115,9 +116,13 @@ pub struct Consume {
     /// Keep waiting for new records. Starts at the latest offset unless --from is given.
     #[arg(short, long)]
     follow: bool,
-    /// Use the read_committed isolation level.
+    /// Use the read_committed isolation level, which is the default, even if a profile or a file sets another.
     #[arg(long)]
     committed: bool,
+    /// Stop before an open transaction, and leave out the committed records after it [default: wait up to two minutes,
+    /// or for --timeout-ms].
+    #[arg(long, conflicts_with_all = ["follow", "share"])]
+    no_wait: bool,
     /// Output format of each record: %t topic, %p partition, %o offset, %T time in ms, %d time as a date, %k key, %s
     /// value, %h headers, %K and %S lengths of key and value; `\n`, `\t`, `\0`, `\xHH`.
     #[arg(long, value_name = "FORMAT", value_parser = Template::parse, conflicts_with = "json")]
@@ -139,6 +144,9 @@ pub struct Consume {
     /// Do not decode keys and values that are in the Schema Registry's wire format, except for a filter's JSON paths.
     #[arg(long)]
     raw: bool,
+    /// Print and filter the bytes of a key or a value that cannot be decoded, instead of failing.
+    #[arg(long)]
+    keep_undecoded: bool,
     /// A consumer property; may be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse::setting)]
     set: Vec<(String, String)>,
@@ -156,6 +164,31 @@ pub(crate) enum Purpose {
     Fields,
     /// The input of a filter.
     Filter,
+}
+
+/// How much the command depends on decoding a key or a value that seems to have a schema.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Need {
+    /// It is not decoded.
+    Nothing,
+    /// Its bytes may take its place.
+    IfPossible,
+    /// It is printed or tested as a whole. Only the bytes of a `long`, which often look like the wire format, may take
+    /// its place.
+    Whole,
+    /// A path selects its members, which its bytes do not have.
+    Members,
+}
+
+impl Need {
+    fn of(is_decoded: bool, has_path: bool, keeps_undecoded: bool) -> Need {
+        match (is_decoded, keeps_undecoded, has_path) {
+            (false, _, _) => Need::Nothing,
+            (true, true, _) => Need::IfPossible,
+            (true, false, false) => Need::Whole,
+            (true, false, true) => Need::Members,
+        }
+    }
 }
 
 /// A position in a partition.
@@ -203,8 +236,8 @@ impl Consume {
         self.topics = patterns::expand(&settings, &self.topics)?;
 
         // The selector decides which records match the filter, and the printer formats them.
-        let mut selector = Selector::new(filter, &settings, self.raw)?;
-        let mut printer = Printer::new(form, &settings, self.raw)?;
+        let mut selector = Selector::new(filter, &settings, self.raw, self.keep_undecoded)?;
+        let mut printer = Printer::new(form, &settings, self.raw, self.keep_undecoded)?;
         let outcome = block_on_workers(async {
             if !self.share {
                 return self.read(&settings, &mut selector, &mut printer).await;
@@ -309,7 +342,9 @@ impl Consume {
             terminal::warn("--from latest prints nothing without --follow");
         }
 
-        let outcome = self.print_all(consumer, config, selector, printer).await?;
+        let waits = config.isolation_level == IsolationLevel::ReadCommitted && !self.no_wait;
+        let timeout = settings.timeout_ms.map_or(open_transactions::DEFAULT_TIMEOUT, Duration::from_millis);
+        let outcome = self.print_all(consumer, config, waits.then_some(timeout), selector, printer).await?;
         // An interrupted lookup fails, because its incomplete output would look like a complete one.
         if outcome.is_interrupted && self.is_lookup() && !self.follow && !commits {
             return Err(Failure::new("interrupted before all records were printed"));
@@ -317,7 +352,7 @@ impl Consume {
         Ok(outcome)
     }
 
-    /// True for the forms that look something up or export it. The plain one prints aborted records, as Kafka's does.
+    /// True for the forms that look something up or export it.
     fn is_lookup(&self) -> bool {
         let is_formatted = self.fields.is_some() || self.csv || self.long || self.format.is_some() || self.connect.json;
         is_formatted || self.is_filtered() || self.last.is_some() || self.sort || self.current
@@ -336,12 +371,11 @@ impl Consume {
             (Some(Point::Spec(OffsetSpec::Latest)), _) | (None, true) if self.last.is_none() => "latest",
             _ => "earliest",
         };
-        let isolation = if self.committed || self.is_lookup() { "read_committed" } else { "read_uncommitted" };
         let flags = [
             ("default.api.timeout.ms", settings.timeout_ms.map(|ms| ms.to_string())),
             // Only the command commits, and only for records that it has printed.
             ("enable.auto.commit", Some("false".to_owned())),
-            ("isolation.level", Some(isolation.to_owned())),
+            ("isolation.level", Some("read_committed".to_owned())),
             ("group.id", self.group.clone()),
             ("auto.offset.reset", Some(reset.to_owned())),
         ];
@@ -392,10 +426,11 @@ impl Consume {
         &self,
         mut consumer: Consumer,
         config: ConsumerConfig,
+        transaction_timeout: Option<Duration>,
         selector: &mut Selector,
     ) -> Result<(Consumer, Ends), Failure> {
         let partitions = self.partitions(consumer.admin()).await?;
-        let mut ends = Ends { count: self.count, ..Ends::default() };
+        let mut ends = Ends { count: self.count, transaction_timeout, ..Ends::default() };
 
         // Timestamps need not be in order, so the command reads to the end and skips each record outside `times_ms`.
         // With `--follow`, a time only says where to start.
@@ -433,7 +468,7 @@ impl Consume {
         match self.to {
             Some(Point::Offset(offset)) => {
                 // An end beyond the log would never be reached.
-                let end_offsets = consumer.end_offsets(partitions).await?;
+                let end_offsets = ends.look_up(&consumer, partitions).await?;
                 ends.offsets = end_offsets.into_iter().map(|(partition, end)| (partition, end.min(offset))).collect();
             }
             Some(Point::Spec(OffsetSpec::Earliest)) => {

@@ -15,6 +15,7 @@
 //! | How are Avro, Protobuf and JSON Schema read and written? | `registry/` |
 //! | How are records sent, and what if one fails? | `sending.rs` |
 //! | What is read, where does it end, what is committed? | `reading.rs` |
+//! | What if an open transaction hides records? | `open_transactions.rs` |
 //! | When does a printed record count as delivered? | `delivery.rs` |
 //! | When is a record of a share group acknowledged? | `sharing.rs` |
 //! | Where do the last N records start? | `last.rs` |
@@ -32,6 +33,7 @@ mod json_values;
 mod last;
 pub mod line_format;
 pub mod lines;
+mod open_transactions;
 mod positions;
 pub mod produce;
 pub mod reading;

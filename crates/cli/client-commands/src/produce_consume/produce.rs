@@ -31,6 +31,7 @@ use vltava_client::{Acks, ProducerConfig};
 
 use self::check::Checked;
 use self::limits::Limits;
+use self::placement::Placement;
 use self::progress::Progress;
 pub(super) use self::records::Origin;
 use self::records::Records;
@@ -123,6 +124,9 @@ pub struct Produce {
     /// The partition for records that do not specify one.
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
+    /// The hash that gives a key its partition [default: murmur2, or that of the keys in a compacted topic].
+    #[arg(long, value_name = "HASH", conflicts_with = "partition")]
+    partitioner: Option<Placement>,
     /// The timestamp for records that do not have one.
     #[arg(long, value_name = "TIME", value_parser = parse::timestamp)]
     timestamp: Option<i64>,

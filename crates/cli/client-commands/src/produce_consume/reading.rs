@@ -24,6 +24,7 @@ use types::TopicPartition;
 use vltava_client::{CommitError, CommittedOffset, Consumer, ConsumerRecord};
 
 use super::delivery::{self, Batch, Delivered, Delivery};
+use super::open_transactions;
 
 /// How long one poll waits.
 pub(super) const POLL: Duration = Duration::from_millis(200);
@@ -53,6 +54,8 @@ pub struct Ends {
     pub times_ms: Option<std::ops::Range<i64>>,
     /// When no record has arrived for this long.
     pub idle: Option<Duration>,
+    /// How long to wait for an open transaction before the end. Without it, a `read_committed` consumer ends at one.
+    pub transaction_timeout: Option<Duration>,
 }
 
 /// The result of reading.
@@ -101,6 +104,7 @@ pub(super) async fn run_selected(
     // if that is not enough.
     let mut stop = Stop::new()?;
     let mut last_assigned_at = Instant::now();
+    let mut last_advanced_at = Instant::now();
     // The offsets of printed records whose commit is still due.
     let mut uncommitted: BTreeMap<TopicPartition, CommittedOffset> = BTreeMap::new();
 
@@ -108,6 +112,10 @@ pub(super) async fn run_selected(
         let next = async {
             if ends.at_present_end {
                 look_for_ends(&consumer, &mut ends).await?;
+            }
+            if let Some(timeout) = ends.transaction_timeout {
+                let unread = ends.unread(&consumer);
+                open_transactions::check_stall(consumer.admin(), unread, last_advanced_at.elapsed(), timeout).await?;
             }
             Ok::<_, Failure>(consumer.poll(POLL).await?)
         };
@@ -175,6 +183,9 @@ pub(super) async fn run_selected(
             last_printed_at = Instant::now();
         }
         let assigned = consumer.assignment();
+        if assigned.is_empty() || records.iter().any(|record| !ends.is_after_end(record)) {
+            last_advanced_at = Instant::now();
+        }
 
         // The records before a failed one are written and committed by now.
         if result.is_err() || outcome.unread || outcome.is_interrupted {
@@ -370,16 +381,41 @@ pub(super) async fn look_for_ends(consumer: &Consumer, ends: &mut Ends) -> Resul
     let new: Vec<TopicPartition> =
         consumer.assignment().into_iter().filter(|partition| !ends.offsets.contains_key(partition)).collect();
     if !new.is_empty() {
-        ends.offsets.extend(consumer.end_offsets(new).await?);
+        let offsets = ends.look_up(consumer, new).await?;
+        ends.offsets.extend(offsets);
     }
     Ok(())
 }
 
 impl Ends {
+    /// The offsets at which these partitions end now.
+    pub(super) async fn look_up(
+        &self,
+        consumer: &Consumer,
+        partitions: Vec<TopicPartition>,
+    ) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
+        match self.transaction_timeout {
+            Some(_) => open_transactions::high_watermarks(consumer.admin(), partitions).await,
+            None => Ok(consumer.end_offsets(partitions).await?),
+        }
+    }
+
+    /// The offsets from the position to the end, for each partition that has not reached it.
+    fn unread(&self, consumer: &Consumer) -> BTreeMap<TopicPartition, std::ops::Range<i64>> {
+        let ranges = consumer.positions().into_iter().filter_map(|(partition, position)| {
+            let range = position.offset..*self.offsets.get(&partition)?;
+            (!range.is_empty()).then_some((partition, range))
+        });
+        ranges.collect()
+    }
+
+    fn is_after_end(&self, record: &ConsumerRecord) -> bool {
+        self.offsets.get(&record.partition).is_some_and(|end| record.offset >= *end)
+    }
+
     /// Whether a record is outside the requested offsets or times, and so is not printed.
     fn is_beyond(&self, record: &ConsumerRecord) -> bool {
-        self.offsets.get(&record.partition).is_some_and(|end| record.offset >= *end)
-            || self.times_ms.as_ref().is_some_and(|times| !times.contains(&record.timestamp_ms))
+        self.is_after_end(record) || self.times_ms.as_ref().is_some_and(|times| !times.contains(&record.timestamp_ms))
     }
 
     /// Whether the count is reached, or every assigned partition is at its end. A partition without an end never is.

@@ -130,6 +130,15 @@ impl TimeType {
         Some(format!("counts {} since {origin}, so it {meaning}", self.unit_name()))
     }
 
+    /// Whether a number that [`Self::doubt`] rejects commonly stands for "no time" or "no end", as 9999-12-31 does.
+    pub(in crate::produce_consume) fn is_placeholder(self, number: i64) -> bool {
+        let time = WrittenTime { nanos: i128::from(number).saturating_mul(self.unit), has_zone: true };
+        let is_far = matches!(self.kind, TimeKind::Instant | TimeKind::Local)
+            && (time.nanos / MILLISECOND).abs() >= PLAUSIBLE_MS.end
+            && time.to_iso().is_some();
+        is_far || [0, -1, i64::MIN, i64::MAX].contains(&number)
+    }
+
     fn parse(self, text: &str, formats: &[String]) -> Option<WrittenTime> {
         match self.kind {
             TimeKind::Clock => WrittenTime::parse_clock(text, formats),

@@ -26,10 +26,14 @@ pub(super) struct Chosen {
     members: Vec<Vec<String>>,
     /// The typed columns with each spread replaced by its members.
     columns: Vec<Column>,
+    /// The spread `value.*`, also if the user has not typed it.
+    all_members: Vec<Column>,
     /// The fields that no record has had so far, which may be misspelt.
     unseen: Unseen,
     /// The fields in the schemas of the values, by the sources of their columns.
     declared: BTreeMap<String, Field>,
+    /// The latest schema of each topic's values, if it has one. Its defaults apply to older records.
+    latest: BTreeMap<String, Option<Table>>,
     /// True once the CSV header is printed. The columns are then fixed.
     has_header: bool,
     /// Whether numbers and booleans from the key or the value get quotes in CSV, which programs rely on. It is false if
@@ -51,6 +55,7 @@ impl Chosen {
         let mut chosen = Chosen {
             members: vec![Vec::new(); typed.len()],
             columns: Vec::new(),
+            all_members: Column::list("value.*").map_err(Failure::new)?,
             // A spread names no single field, and a record may have no timestamp, so neither counts as misspelt.
             unseen: Unseen::new(
                 typed.iter().filter(|column| !column.is_spread() && column.source() != "timestamp").cloned().collect(),
@@ -60,6 +65,7 @@ impl Chosen {
             }),
             typed,
             declared: BTreeMap::new(),
+            latest: BTreeMap::new(),
             has_header: false,
             is_for_spreadsheet,
             warned: BTreeSet::new(),
@@ -71,6 +77,11 @@ impl Chosen {
     /// Whether a column reads the key (`part` 0) or the value (1).
     pub(super) fn reads(&self, part: usize) -> bool {
         self.typed.iter().any(|column| column.reads(part))
+    }
+
+    /// Whether a column selects members of the key (`part` 0) or the value (1).
+    pub(super) fn has_path(&self, part: usize) -> bool {
+        self.typed.iter().any(|column| column.reads(part) && column.source().contains(['.', '[']))
     }
 
     pub(super) fn has_spread(&self) -> bool {
@@ -89,6 +100,15 @@ impl Chosen {
             self.declared.insert(format!("value.{}", field.name), field.clone());
         }
         self.expand();
+    }
+
+    /// Whether a column may need the defaults of this topic's latest schema, and that is not known yet.
+    pub(super) fn lacks_defaults(&self, topic: &str) -> bool {
+        !self.latest.contains_key(topic) && self.has_path(1)
+    }
+
+    pub(super) fn set_defaults(&mut self, topic: &str, latest: Option<Table>) {
+        self.latest.insert(topic.to_owned(), latest);
     }
 
     /// Adds a column for each member that is new.
@@ -175,7 +195,7 @@ impl Chosen {
         // The columns are moved out for a moment, because `cell` needs `self` mutably for its warnings.
         let columns = std::mem::take(&mut self.columns);
         let cells: Vec<String> =
-            columns.iter().map(|column| self.cell(record, column, self.unambiguous(column, fields))).collect();
+            columns.iter().map(|column| self.cell(record, column, self.unambiguous(record, column, fields))).collect();
         self.columns = columns;
         if cells != [""] {
             return Ok(row + &cells.join(",") + "\n");
@@ -201,9 +221,13 @@ impl Chosen {
     }
 
     /// The cell of a column, in a form that `produce` does not take for another value of its field.
-    fn unambiguous<'f>(&self, column: &Column, fields: &'f Fields<'_>) -> Cell<'f> {
+    fn unambiguous<'f>(&self, record: &ConsumerRecord, column: &Column, fields: &'f Fields<'_>) -> Cell<'f> {
         let cell = fields.typed_cell(column);
-        let Some(field) = self.declared.get(column.source()) else { return cell };
+        let in_latest = || {
+            let table = self.latest.get(&*record.partition.topic)?.as_ref().filter(|_| cell == Cell::Missing)?;
+            table.declared(column.source().strip_prefix("value.")?)
+        };
+        let Some(field) = in_latest().or_else(|| self.declared.get(column.source())) else { return cell };
         // Whether the field is an Avro union with a string branch.
         let is_union =
             field.types.iter().any(|kind| matches!(kind, Type::Branch(all) if all.iter().any(|name| name == "string")));
@@ -214,8 +238,7 @@ impl Chosen {
                 .is_some_and(|all| all.iter().all(|(_, json)| json.starts_with(b"\"")))
         };
         // A tombstone has no members, and must not get the defaults.
-        let has_members =
-            || self.typed.iter().any(|column| column.source() == "value.*" && fields.member_names(column).is_some());
+        let has_members = || self.all_members.iter().any(|column| fields.member_names(column).is_some());
         match (cell, &field.default) {
             // An empty cell would be null, and readers get the default for a record that is older than the field.
             (Cell::Missing, Some(default)) if field.is_optional() && has_members() => {

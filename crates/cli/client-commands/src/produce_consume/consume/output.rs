@@ -5,8 +5,8 @@ use terminal::connect::settings::Settings;
 use terminal::exit::Failure;
 use vltava_client::ConsumerRecord;
 
-use super::Purpose;
 use super::chosen::{self, Chosen};
+use super::{Need, Purpose};
 use crate::produce_consume::json;
 use crate::produce_consume::registry::Decoding;
 use crate::produce_consume::template::Template;
@@ -32,7 +32,12 @@ pub(super) struct Printer {
 
 impl Printer {
     /// With `is_raw`, which is `--raw`, nothing is decoded.
-    pub(super) fn new(form: Form, settings: &Settings, is_raw: bool) -> Result<Printer, Failure> {
+    pub(super) fn new(
+        form: Form,
+        settings: &Settings,
+        is_raw: bool,
+        keeps_undecoded: bool,
+    ) -> Result<Printer, Failure> {
         // `printed` says whether the form shows the key (0) and the value (1), since only those need decoding. Whole
         // records in a pipe may be on their way to another topic, so with `Purpose::Records` they are decoded there
         // only if the user has named a Schema Registry.
@@ -42,7 +47,13 @@ impl Printer {
             Form::JsonFields(chosen) | Form::Csv(chosen) => ([0, 1].map(|part| chosen.reads(part)), Purpose::Fields),
             Form::Long => ([true; 2], Purpose::Fields),
         };
-        let decoding = Decoding::new(settings, printed.map(|is_printed| is_printed && !is_raw), purpose)?;
+        // `--json` marks an undecoded part and keeps its bytes, and `--long` is for people who inspect records.
+        let keeps_undecoded = keeps_undecoded || matches!(form, Form::Json | Form::Long);
+        let need = |part: usize| {
+            let has_path = matches!(&form, Form::JsonFields(chosen) | Form::Csv(chosen) if chosen.has_path(part));
+            Need::of(printed[part] && !is_raw, has_path, keeps_undecoded)
+        };
+        let decoding = Decoding::new(settings, [0, 1].map(need), purpose)?;
         Ok(Printer { form, decoding })
     }
 
@@ -90,7 +101,16 @@ impl Printer {
         delivery_count: Option<i16>,
         output: &mut Vec<u8>,
     ) -> Result<(), Failure> {
-        let decoded @ [key, value] = self.decoding.decode(record).await?;
+        self.decoding.decode(record).await?;
+        let decoded @ [key, value] = self.decoding.last();
+        let topic = &record.partition.topic;
+        // Only Avro's readers give a missing field a default.
+        if let Form::Csv(chosen) = &mut self.form
+            && value.is_avro()
+            && chosen.lacks_defaults(topic)
+        {
+            chosen.set_defaults(topic, self.decoding.latest_table(topic).await?);
+        }
         // Each part is its decoded JSON, or else the record's own bytes.
         let parts = [key.or(record.key.as_deref()), value.or(record.value.as_deref())];
         match &mut self.form {

@@ -1,50 +1,53 @@
 //! The passes of `vltava consume` over its records: one that prints them as they arrive, one that holds them first, and
 //! one that learns the columns of a CSV file.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use terminal::exit::Failure;
 use terminal::stop::Stop;
-use types::TopicPartition;
-use vltava_client::{Admin, Consumer, ConsumerConfig, IsolationLevel, OffsetSpec};
+use vltava_client::{Consumer, ConsumerConfig};
 
 use super::held::Held;
 use super::output::Printer;
 use super::{Consume, Selector, show_progress};
 use crate::produce_consume::delivery::Delivery;
+use crate::produce_consume::open_transactions;
 use crate::produce_consume::reading::{self, Commits, Ends, Outcome};
 
 /// Held records are written to standard output in pieces of about this size.
 const WRITE_BYTES: usize = 1 << 20;
-/// A transaction's marker is written a moment after its commit, and most transactions are short.
-const STABLE_POLL: Duration = Duration::from_millis(100);
-const MAX_STABLE_POLLS: u32 = 20;
 
 impl Consume {
     /// Prints the selected records, in the passes that the flags need. With a group, it also commits their offsets.
+    /// `transaction_timeout` is `None` if the command does not wait for open transactions.
     pub(super) async fn print_all(
         &self,
         consumer: Consumer,
         config: ConsumerConfig,
+        transaction_timeout: Option<Duration>,
         selector: &mut Selector,
         printer: &mut Printer,
     ) -> Result<Outcome, Failure> {
         let max_poll_interval = config.max_poll_interval;
         let commits = self.group_to_join(&config).map(|_| Commits { delivery: Delivery::Read, max_poll_interval });
-        // A lookup is a command that filters, sorts or formats records. It reads only committed ones by default, so an
-        // open transaction would silently shorten its result.
-        if config.isolation_level == IsolationLevel::ReadCommitted && self.is_lookup() {
-            let wait = await_open_transactions(consumer.admin().clone(), self.partitions(consumer.admin()).await?);
-            // With `--follow`, the command would miss the records that arrive during the wait, so it waits in the
-            // background.
-            if self.follow { drop(tokio::spawn(wait)) } else { wait.await }
+        if let Some(timeout) = transaction_timeout.filter(|_| self.follow || self.last.is_some()) {
+            let admin = consumer.admin().clone();
+            let partitions = self.partitions(&admin).await?;
+            if self.follow {
+                // The command has no end to reach, so this only reports why it prints nothing.
+                drop(tokio::spawn(async move {
+                    let _ = open_transactions::wait(admin, partitions, Duration::MAX).await;
+                }));
+            } else {
+                // The last records are counted from the end, so they are not known before this.
+                open_transactions::wait(admin, partitions, timeout).await?;
+            }
         }
         if self.current && self.from.is_none() {
             super::held::check_whole(consumer.admin(), self.partitions(consumer.admin()).await?).await?;
         }
         // This moves the consumer to its first record. `ends` says where the reading stops.
-        let (consumer, mut ends) = self.begin(consumer, config.clone(), selector).await?;
+        let (consumer, mut ends) = self.begin(consumer, config.clone(), transaction_timeout, selector).await?;
 
         // With `--key`, `--last N` selects the key's newest N records across all partitions, because a key moves to
         // another partition when the topic grows.
@@ -167,35 +170,4 @@ async fn print_held(
 /// Fails if the reading was interrupted, because a part of the records would give a wrong result.
 fn complete(outcome: Outcome) -> Result<Outcome, Failure> {
     if outcome.is_interrupted { Err(Failure::new("interrupted before all records were read")) } else { Ok(outcome) }
-}
-
-/// An open transaction hides all later records of its partition. This waits a moment for it, and then warns.
-async fn await_open_transactions(admin: Admin, partitions: Vec<TopicPartition>) {
-    // The wait ends when each last stable offset has reached the high watermark that is read here.
-    let high_watermarks = end_offsets(&admin, partitions, IsolationLevel::ReadUncommitted).await;
-    for attempt in 1.. {
-        let stable =
-            end_offsets(&admin, high_watermarks.keys().cloned().collect(), IsolationLevel::ReadCommitted).await;
-        let hidden =
-            stable.iter().find(|(partition, end)| high_watermarks.get(partition).is_some_and(|offset| offset > end));
-        let Some((partition, offset)) = hidden else { return };
-        if attempt == MAX_STABLE_POLLS {
-            return terminal::warn(&format!(
-                "an open transaction hides the records of {partition} from offset {offset}; --set \
-                 isolation.level=read_uncommitted prints them, and aborted ones too"
-            ));
-        }
-        tokio::time::sleep(STABLE_POLL).await;
-    }
-}
-
-/// A partition that does not respond is left out, because the reading reports it.
-async fn end_offsets(
-    admin: &Admin,
-    partitions: Vec<TopicPartition>,
-    isolation: IsolationLevel,
-) -> BTreeMap<TopicPartition, i64> {
-    let specs: Vec<_> = partitions.into_iter().map(|partition| (partition, OffsetSpec::Latest)).collect();
-    let listed = admin.list_offsets(specs, isolation).await;
-    listed.into_iter().filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset?))).collect()
 }

@@ -6,8 +6,8 @@ use terminal::exit::Failure;
 use terminal::output::counted;
 use vltava_client::ConsumerRecord;
 
-use super::Purpose;
 use super::unseen::Unseen;
+use super::{Need, Purpose};
 use crate::produce_consume::produce::PROGRESS;
 use crate::produce_consume::registry::Decoding;
 
@@ -40,19 +40,26 @@ pub(super) fn filter(expressions: &[String], key: Option<&str>) -> Result<Filter
 
 impl Selector {
     /// `is_raw` is `--raw`.
-    pub(super) fn new(filter: Filter, settings: &Settings, is_raw: bool) -> Result<Selector, Failure> {
+    pub(super) fn new(
+        filter: Filter,
+        settings: &Settings,
+        is_raw: bool,
+        keeps_undecoded: bool,
+    ) -> Result<Selector, Failure> {
         // A path selects nothing in the wire format, so it needs decoding even if the output is raw.
         // Part 0 is the key, and part 1 is the value. `reads` says for each whether the filter looks at it.
-        let is_decoded =
-            |part: usize| filter.reads()[part] && (!is_raw || filter.paths().iter().any(|path| path.reads(part)));
-        let decoding = Decoding::new(settings, [0, 1].map(is_decoded), Purpose::Filter)?;
+        let need = |part: usize| {
+            let has_path = filter.paths().iter().any(|path| path.reads(part));
+            Need::of(filter.reads()[part] && (!is_raw || has_path), has_path, keeps_undecoded)
+        };
+        let decoding = Decoding::new(settings, [0, 1].map(need), Purpose::Filter)?;
         let may_miss_nulls = filter.tests_null();
         let unseen = Unseen::new(filter.paths().to_vec());
         Ok(Selector { filter, decoding, unseen, may_miss_nulls, read: 0, matched: 0, shows_progress: true })
     }
 
     /// Whether the record matches the filter. Unless the filter is empty, this also counts the record, and shows the
-    /// progress. It fails only if the Schema Registry does.
+    /// progress. It fails if a part that the filter reads cannot be decoded.
     pub(in crate::produce_consume) async fn accepts(&mut self, record: &ConsumerRecord) -> Result<bool, Failure> {
         if self.filter.is_empty() {
             return Ok(true);

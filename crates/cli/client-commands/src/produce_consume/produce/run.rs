@@ -82,7 +82,7 @@ impl Run<'_> {
             // The first record with a key decides once which hash maps keys to partitions.
             if let Some(key) = record.key.as_ref().filter(|_| record.partition.is_none()) {
                 if placement.is_none() {
-                    placement = Some(stop.finish(self.placement()).await.ok_or_else(super::interrupted)?);
+                    placement = Some(stop.finish(self.placement()).await.ok_or_else(super::interrupted)??);
                 }
                 // The hash is Java's murmur2 or librdkafka's CRC-32. For murmur2, the partition stays `None`, and the
                 // producer chooses it.
@@ -121,19 +121,22 @@ impl Run<'_> {
 
     /// The hash that maps keys to partitions. Only a compacted topic is sampled, because only there a key's new record
     /// must reach the partition of its old one.
-    async fn placement(&self) -> Placement {
+    async fn placement(&self) -> Result<Placement, Failure> {
+        if let Some(named) = self.flags.partitioner {
+            return Ok(named);
+        }
         let admin = self.sending.admin();
         let topic = &self.flags.topic;
         let partitions = self.sending.partitions;
         let is_compacted = match &self.limits {
-            _ if partitions < 2 => return Placement::Murmur2,
+            _ if partitions < 2 => return Ok(Placement::Murmur2),
             Some(limits) => limits.is_compacted,
             None => Limits::of(&admin, topic, self.config).await.is_compacted,
         };
         if is_compacted {
             Placement::of(&admin, &self.config.client, topic, partitions).await
         } else {
-            Placement::Murmur2
+            Ok(Placement::Murmur2)
         }
     }
 

@@ -11,7 +11,7 @@ use terminal::pairs;
 use vltava_client::ConsumerRecord;
 
 use crate::produce_consume::cells::{Notation, Table};
-use crate::produce_consume::consume::Purpose;
+use crate::produce_consume::consume::{Need, Purpose};
 use crate::produce_consume::json::{Fields, to_bytes};
 use crate::produce_consume::line_format::Outgoing;
 use crate::produce_consume::produce::Origin;
@@ -90,9 +90,8 @@ impl Encoding {
 pub(super) struct Decoding;
 
 impl Decoding {
-    /// `wanted` says whether the key and the value are to be decoded.
-    pub(super) fn new(settings: &Settings, wanted: [bool; 2], _: Purpose) -> Result<Decoding, Failure> {
-        if wanted.contains(&true) && pairs::value(&settings.registry, URL_KEY).is_some() {
+    pub(super) fn new(settings: &Settings, needs: [Need; 2], _: Purpose) -> Result<Decoding, Failure> {
+        if needs != [Need::Nothing; 2] && pairs::value(&settings.registry, URL_KEY).is_some() {
             let missing = Failure::missing_feature(format!("decoding records with {URL_KEY}"), FEATURE);
             return Err(Failure::new(format!("{missing}, or print them undecoded with --raw")));
         }
@@ -100,13 +99,25 @@ impl Decoding {
     }
 
     pub(super) async fn decode(&mut self, _: &ConsumerRecord) -> Result<&[Decoded; 2], Failure> {
-        Ok(&[Decoded, Decoded])
+        Ok(self.last())
+    }
+
+    pub(super) fn last(&self) -> &[Decoded; 2] {
+        &[Decoded, Decoded]
+    }
+
+    pub(super) async fn latest_table(&self, _topic: &str) -> Result<Option<Table>, Failure> {
+        Ok(None)
     }
 }
 
 pub(super) struct Decoded;
 
 impl Decoded {
+    pub(super) fn is_avro(&self) -> bool {
+        false
+    }
+
     pub(super) fn new_table(&self) -> Option<Table> {
         None
     }

@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use formats::client::Client;
 use formats::schema::Schema;
 use formats::wire::{KEY_HEADER, SchemaId, VALUE_HEADER, seems_framed};
-use formats::{Codec, Decoder, Error, Lookup, Payload};
+use formats::{Codec, Decoder, Encoder, EncoderOptions, Error, Lookup, Payload, Selection};
 use serde_json::{Value, json};
 use terminal::connect::settings::Settings;
 use terminal::exit::Failure;
 use vltava_client::ConsumerRecord;
 
 use crate::produce_consume::cells::Table;
-use crate::produce_consume::consume::Purpose;
+use crate::produce_consume::consume::{Need, Purpose};
 use crate::schemas::connection::{self, LOCAL_URL};
 
 /// The names of the two parts of a record, in the order of every pair in this module.
@@ -63,6 +64,11 @@ impl Decoded {
         (!matches!(codec.schema(), Schema::Json(_))).then(|| super::types::table(codec))
     }
 
+    pub(crate) fn is_avro(&self) -> bool {
+        matches!(self.outcome, Some(Ok(_)))
+            && self.codec.as_ref().is_some_and(|codec| matches!(codec.schema(), Schema::Avro(_)))
+    }
+
     /// The JSON text, or else the record's own bytes.
     pub(crate) fn or<'a>(&'a self, raw: Option<&'a [u8]>) -> Option<&'a [u8]> {
         if let Some(Ok(_)) = self.outcome { Some(&self.json) } else { raw }
@@ -72,12 +78,12 @@ impl Decoded {
 pub(crate) struct Decoding {
     /// `None` if no registry is known, or if a guessed one has failed.
     decoder: Option<Decoder>,
+    client: Option<Client>,
     /// Whether the user has named the registry. One that was only guessed may be absent or belong to other data.
     is_named: bool,
     /// Whether the result is for whole records, for chosen fields or for a filter.
     purpose: Purpose,
-    /// Whether the key and the value are decoded.
-    wanted: [bool; 2],
+    needs: [Need; 2],
     /// Whether keys are encoded again, to warn once if a copy would have other bytes.
     checks_keys: bool,
     /// Whether to warn of the next record that seems to have a schema and stays undecoded.
@@ -89,9 +95,8 @@ pub(crate) struct Decoding {
 }
 
 impl Decoding {
-    /// `wanted` says whether the key and the value are to be decoded.
-    pub(crate) fn new(settings: &Settings, wanted: [bool; 2], purpose: Purpose) -> Result<Decoding, Failure> {
-        let named = if wanted.contains(&true) { connection::named(settings)? } else { None };
+    pub(crate) fn new(settings: &Settings, needs: [Need; 2], purpose: Purpose) -> Result<Decoding, Failure> {
+        let named = if needs == [Need::Nothing; 2] { None } else { connection::named(settings)? };
         let is_named = named.is_some();
         // Whole records in a pipe or a file may be on their way to another topic, and must then keep their bytes. So
         // only a registry that the user has named decodes them. `unnamed` guesses that of a local cluster.
@@ -100,10 +105,11 @@ impl Decoding {
         Ok(Decoding {
             // For whole records, the warning is printed only if there is a local registry to suggest.
             warns_of_binary: purpose != Purpose::Records || (client.is_none() && connection::is_local(settings)),
-            decoder: client.map(Decoder::new),
+            decoder: client.clone().map(Decoder::new),
+            client,
             is_named,
             purpose,
-            wanted,
+            needs,
             checks_keys: may_be_copied,
             trusted: BTreeMap::new(),
             warnings: 0,
@@ -111,27 +117,47 @@ impl Decoding {
         })
     }
 
-    /// Decodes the key and the value. A bad record gets a warning; only a failure of the registry is an error.
+    /// Decodes the key and the value. It fails if a named registry does, or if a part that is needed stays undecoded.
     pub(crate) async fn decode(&mut self, record: &ConsumerRecord) -> Result<&[Decoded; 2], Failure> {
         for (index, bytes) in [&record.key, &record.value].into_iter().enumerate() {
             let part = &mut self.parts[index];
             part.outcome = None;
             part.has_new_schema = false;
-            let (Some(bytes), true) = (bytes, self.wanted[index]) else { continue };
-
-            // `seems_framed` tests for the wire format: a zero byte and a schema id, or else a header with the schema's
-            // GUID. No header is passed here.
-            if self.warns_of_binary && self.decoder.is_none() && seems_framed(bytes, None) {
-                self.warns_of_binary = false;
-                warn_of_binary(self.purpose);
-            }
-
-            let Some(decoder) = &self.decoder else { continue };
+            let Some(bytes) = bytes.as_ref().filter(|_| self.needs[index] != Need::Nothing) else { continue };
             let header = record.headers.iter().rfind(|header| header.key == ID_HEADERS[index]);
             let header = header.and_then(|header| header.value.as_deref());
             if !seems_framed(bytes, header) {
                 continue;
             }
+
+            let place = || {
+                let topic = &record.partition.topic;
+                let partition = record.partition.partition;
+                format!("the {} at offset {} of {topic}-{partition}", PARTS[index], record.offset)
+            };
+            let is_required = match self.needs[index] {
+                Need::Nothing | Need::IfPossible => false,
+                Need::Whole if bytes.len() == size_of::<i64>() => false,
+                // Unless a registry is named or has decoded an earlier record, the bytes are an exact output.
+                Need::Whole => self.is_named || part.last_id.is_some() || self.purpose == Purpose::Filter,
+                Need::Members => true,
+            };
+            let undecodable = |cause: &str| {
+                let place = place();
+                Failure::new(terminal::visible(&format!(
+                    "cannot decode {place}: {cause}; --keep-undecoded uses the bytes of such records"
+                )))
+            };
+
+            let Some(decoder) = &self.decoder else {
+                if is_required {
+                    return Err(undecodable("it seems to have a schema, so name its registry with --registry"));
+                }
+                if std::mem::take(&mut self.warns_of_binary) {
+                    warn_of_binary(self.purpose);
+                }
+                continue;
+            };
 
             part.json.clear();
             // Opening a payload finds its schema, in the cache or else with a request to the registry. `explained`
@@ -141,11 +167,6 @@ impl Decoding {
                 _ => terminal::waiting::explained(connection::WAITING, decoder.open(bytes, header)).await,
             };
 
-            let place = || {
-                let topic = &record.partition.topic;
-                let partition = record.partition.partition;
-                format!("the {} at offset {} of {topic}-{partition}", PARTS[index], record.offset)
-            };
             match opened.and_then(|payload| payload.decode_json(&mut part.json).map(|()| payload)) {
                 Ok(payload) => {
                     // Other data can fit a schema by chance: a small big-endian `long` also starts with a zero byte,
@@ -162,15 +183,18 @@ impl Decoding {
                                 // The last argument says whether the part is the key.
                                 None => decoder.is_of_topic(payload.id, &key.0, index == 0).await,
                             };
-                        if known.is_none() && !is_trusted {
-                            terminal::warn(&terminal::visible(&format!(
-                                "{} and others like it are not decoded: they may fit the schema with id {id} only by \
-                                 chance or in part, and it was not found in a subject of the topic. If it is theirs, run \
-                                 `vltava schemas get --id {id} | vltava schemas register {}-{} -`",
-                                place(),
-                                key.0,
-                                PARTS[index]
-                            )));
+                        if !is_trusted && (is_required || known.is_none()) {
+                            let cause = format!(
+                                "it may fit the schema with id {id} only by chance or in part, and that was not found in \
+                                 a subject of the topic. If it is the topic's, run `vltava schemas get --id {id} | \
+                                 vltava schemas register {}-{} -`",
+                                key.0, PARTS[index]
+                            );
+                            if is_required {
+                                return Err(undecodable(&cause));
+                            }
+                            let warning = format!("{} and others like it are not decoded: {cause}", place());
+                            terminal::warn(&terminal::visible(&warning));
                         }
                         if known != Some(is_trusted) {
                             self.trusted.insert(key, is_trusted);
@@ -188,6 +212,9 @@ impl Decoding {
                     part.outcome = Some(Ok(payload.id));
                     part.codec = Some(payload.codec);
                 }
+                Err(error) if is_required && !self.is_named => {
+                    return Err(undecodable(&format!("{error}; if {LOCAL_URL} is not its registry, add --registry")));
+                }
                 // A guessed registry may belong to other data, so an id that it lacks is no error of the record.
                 Err(Error::UnknownSchema(_)) if !self.is_named => {
                     if std::mem::take(&mut self.warns_of_binary) {
@@ -197,6 +224,7 @@ impl Decoding {
                 Err(error) if is_failure_of_registry(&error) && self.is_named => {
                     return Err(Failure::new(format!("{error}; --raw prints records undecoded")).about(place()));
                 }
+                Err(error) if is_required => return Err(undecodable(&error.to_string())),
                 // A guessed registry that fails is not queried again.
                 Err(error) if is_failure_of_registry(&error) => {
                     self.decoder = None;
@@ -216,6 +244,24 @@ impl Decoding {
             }
         }
         Ok(&self.parts)
+    }
+
+    /// The result of the last call of [`Self::decode`].
+    pub(crate) fn last(&self) -> &[Decoded; 2] {
+        &self.parts
+    }
+
+    /// The fields of the latest schema in the subject `TOPIC-value`. `None` if the registry has none for this caller.
+    pub(crate) async fn latest_table(&self, topic: &str) -> Result<Option<Table>, Failure> {
+        let Some(client) = &self.client else { return Ok(None) };
+        let mut options = EncoderOptions::default();
+        options.selection = Selection::Latest;
+        let encoder = Encoder::new(client.clone(), options);
+        match terminal::waiting::explained(connection::WAITING, encoder.fetch(topic, None)).await {
+            Ok(writer) => Ok(Some(super::types::table(writer.codec()))),
+            Err(error) if error.is_retriable() => Err(error.into()),
+            Err(_) => Ok(None),
+        }
     }
 }
 

@@ -14,6 +14,7 @@ use crate::produce_consume::cells::{Absence, Field, Notation, Notes, Type, is_uu
 
 /// The start of a `bytea` in the JSON of PostgreSQL.
 pub(super) const POSTGRES_BYTES: &str = r#""\\x"#;
+const AS_IT_IS: &str = "or send it as it is with --no-time-check";
 
 /// Whether a value of this field can be doubtful at all.
 pub(super) fn are_possible(field: &Field) -> bool {
@@ -27,10 +28,12 @@ pub(super) fn are_possible(field: &Field) -> bool {
 }
 
 /// Passes each doubt to `warn`: the field's name, by which `warn` can print each doubt once, and a function that builds
-/// the message. It fails for an invalid UUID, which the encoder accepts although a cell could not have it.
+/// the message. It fails for what the encoder accepts although a cell could not have it: an invalid UUID, and with
+/// `checks_times` a time in another unit or format.
 pub(super) fn report(
     whole: &Field,
     json: &[u8],
+    checks_times: bool,
     warn: &mut dyn FnMut(&str, &dyn Fn() -> String),
 ) -> Result<(), String> {
     let mut result = Ok(());
@@ -41,18 +44,24 @@ pub(super) fn report(
         (None, _) if field.absence == Absence::Default => {
             warn(&field.name, &|| format!("{} is missing, and gets its default", field.name));
         }
-        (Some(value), [Type::TimeText(kind)]) => {
+        (Some(value), [Type::TimeText(kind)]) if checks_times => {
             if let Some(text) = serde_json::from_slice::<String>(value).ok().filter(|text| !kind.is_rfc_3339(text)) {
-                warn(&field.name, &|| {
-                    format!("{} is '{}', which does not have its `format`", field.name, excerpt(&text))
-                });
+                result = Err(format!(
+                    "at {}: '{}' does not have its `format`; name its form with --date-format, {AS_IT_IS}",
+                    field.name,
+                    excerpt(&text)
+                ));
             }
         }
-        (Some(value), [Type::Time(kind)]) => {
+        (Some(value), [Type::Time(kind)]) if checks_times => {
             // `doubt` says why a number is implausible as a time, as when it is in another unit.
             let number = str::from_utf8(value).ok().and_then(|text| text.parse::<i64>().ok());
+            let number = number.filter(|number| !kind.is_placeholder(*number));
             if let Some((number, doubt)) = number.and_then(|number| Some((number, kind.doubt(number.into())?))) {
-                warn(&field.name, &|| format!("{} is {number}, which {doubt}", field.name));
+                result = Err(format!(
+                    "at {}: {number} {doubt}; write it as a date, add --date-format %s for seconds, {AS_IT_IS}",
+                    field.name
+                ));
             }
         }
         (Some(value), [Type::Uuid]) => {

@@ -56,6 +56,9 @@ pub(crate) struct SchemaFlags {
     /// The type of the schema files: avro, protobuf or json [default: from the extension or the content].
     #[arg(long, value_name = "TYPE")]
     schema_type: Option<SchemaType>,
+    /// Accept times in JSON that seem to be in another unit than their field's, or that do not have its format.
+    #[arg(long)]
+    no_time_check: bool,
     /// Accept lines that are not text, and do not compare keys, values and their schema ids with the topic's subjects.
     #[arg(long)]
     pub(crate) raw: bool,
@@ -83,6 +86,7 @@ struct Part {
     /// The fields in which a value of JSON, and a row of CSV, can be doubtful.
     /// A doubtful value is valid but probably a mistake, such as a time in the wrong unit.
     doubtful: [Option<Field>; 2],
+    checks_times: bool,
     /// The changes, the doubtful fields and the assumptions that were warned of.
     warned: RefCell<(Losses, BTreeSet<String>, Notes)>,
 }
@@ -138,7 +142,7 @@ impl SchemaFlags {
                     };
                     Part {
                         foreign: subject.clone().filter(is_foreign).map(|subject| (client, subject)),
-                        ..Part::new(writer, None)
+                        ..Part::new(writer, None, self)
                     }
                 }
             });
@@ -154,7 +158,7 @@ impl SchemaFlags {
         let imports = Imports::of(path, &definition)?;
         let schema = Schema::parse_stored(definition.schema_type, &definition.schema, &imports.texts())?;
         let writer = Writer::unregistered(Codec::new(&schema, message)?);
-        Ok(Part::new(writer, Some(SchemaFile { path: path.to_owned(), definition, imports, client, encoder })))
+        Ok(Part::new(writer, Some(SchemaFile { path: path.to_owned(), definition, imports, client, encoder }), self))
     }
 }
 
@@ -212,7 +216,7 @@ fn other_subject(subject: &str) -> String {
 }
 
 impl Part {
-    fn new(writer: Writer, file: Option<SchemaFile>) -> Part {
+    fn new(writer: Writer, file: Option<SchemaFile>, flags: &SchemaFlags) -> Part {
         let table = types::table(writer.codec());
         // The cells of a CSV row have been checked already, so only the JSON within a cell can be doubtful.
         let is_nested = |field: &&Field| matches!(field.types[..], [Type::Record(_) | Type::Array(_) | Type::Map(_)]);
@@ -221,7 +225,15 @@ impl Part {
         let nested = Type::Record(table.fields().iter().filter(is_nested).map(present).collect());
         let of_row = Field { types: vec![nested], ..Field::untyped() };
         let doubtful = [table.whole.clone(), of_row].map(|field| Some(field).filter(doubts::are_possible));
-        Part { writer, table, file, foreign: None, doubtful, warned: RefCell::default() }
+        Part {
+            writer,
+            table,
+            file,
+            foreign: None,
+            doubtful,
+            checks_times: !flags.no_time_check,
+            warned: RefCell::default(),
+        }
     }
 
     /// Encodes the JSON of one key or value in the wire format. `origin` is where the JSON comes from: JSON input, a
@@ -276,8 +288,7 @@ impl Part {
         if let Some(field) =
             self.doubtful[usize::from(origin == Origin::Row)].as_ref().filter(|_| origin != Origin::Copy)
         {
-            // `report` fails only for an invalid UUID, which the encoder accepts.
-            doubts::report(field, text.as_bytes(), &mut |name, message| {
+            doubts::report(field, text.as_bytes(), self.checks_times, &mut |name, message| {
                 if !known_doubts.contains(name) {
                     known_doubts.insert(name.to_owned());
                     warn(&message());

@@ -56,7 +56,7 @@ impl Reader {
     }
 
     /// The end offsets of the partitions that have unread offsets.
-    pub(super) fn ends(&self) -> impl Iterator<Item = (TopicPartition, Offset)> {
+    pub(crate) fn ends(&self) -> impl Iterator<Item = (TopicPartition, Offset)> {
         self.unread.iter().map(|(partition, (_, end))| (partition.clone(), *end))
     }
 
