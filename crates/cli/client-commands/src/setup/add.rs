@@ -14,7 +14,7 @@ use terminal::pairs::{self, Pairs};
 use super::certificates::{self, Signer};
 use super::deploy::{self, Options};
 use super::host::{self, Host, Part};
-use super::init::write_host;
+use super::init::{lends_cloud_role, write_host};
 use super::properties::{self, CONSOLE_CONNECT_URL};
 use super::site::{PUBLIC, Site};
 
@@ -36,6 +36,9 @@ pub(super) struct Add {
     /// Set a key on the new node; may be repeated. A secret is written to a file of its own.
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
+    /// Run a Connect worker beside a node that uses a cloud role, although its connectors can then read the backup.
+    #[arg(long)]
+    share_cloud_role: bool,
     /// Then run `vltava setup deploy`.
     #[arg(long)]
     deploy: bool,
@@ -143,6 +146,10 @@ impl Add {
         }
 
         let host = Host { name: self.host.clone(), directory: site.directory.join(&self.host), parts };
+        // If the model lends its role, the operator has accepted that for this cluster.
+        if lends_cloud_role(&host) && !lends_cloud_role(model) && !self.share_cloud_role {
+            return Err(properties::shared_cloud_role("leave out the --set that changes the store"));
+        }
         let id = host.node_id()?;
         // The id can be taken only if `--set` has chosen it.
         if let Some(other) = hosts.iter().find(|other| other.node_id().ok() == Some(id)) {

@@ -28,9 +28,9 @@ const PROXY_SECRET: &str = "proxy.secret";
 #[command(after_help = "No host is contacted, and no file is overwritten. `vltava setup deploy` starts the cluster.
 
 Examples:
-  vltava setup init prod node-1.example node-2.example node-3.example --store s3://backups/prod
-  vltava setup init prod a.example --store s3://backups/prod --set vltava.tables.store.url=s3://lake/prod
-  vltava setup init prod a.example b.example c.example --connect d.example,e.example
+  vltava setup init prod node-1.example node-2.example node-3.example
+  vltava setup init prod a.example --connect b.example --store s3://backups/prod --set vltava.tables.store.url=s3://lake/prod
+  vltava setup init prod a.example b.example c.example --connect d.example,e.example --store s3://backups/prod
   vltava setup init prod a.example b.example c.example --ca chain.pem --ca-key intermediate.key")]
 pub(super) struct Init {
     /// The directory to write. Its name becomes that of the profile.
@@ -47,6 +47,9 @@ pub(super) struct Init {
     /// Run the Connect workers on these hosts instead of beside the nodes. Use it if the nodes have a cloud role.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',', value_parser = host::name)]
     connect: Vec<String>,
+    /// Run a Connect worker beside a node that uses a cloud role, although its connectors can then read the backup.
+    #[arg(long)]
+    share_cloud_role: bool,
     /// The certificate of a CA for this cluster alone, followed by those up to its root [default: a new CA].
     #[arg(long, value_name = "FILE", requires = "ca_key")]
     ca: Option<PathBuf>,
@@ -61,6 +64,10 @@ impl Init {
         let mut settings: Pairs = self.store.iter().map(|url| (STORE_URL.to_owned(), url.clone())).collect();
         settings.extend(super::add::settings(&self.set)?);
         let (hosts, secrets) = self.describe_hosts(&settings)?;
+        let is_new = |host: &&Host| !host.directory.exists();
+        if !self.share_cloud_role && hosts.iter().filter(is_new).any(lends_cloud_role) {
+            return Err(properties::shared_cloud_role("put the workers on other hosts with --connect HOSTS"));
+        }
         let imported = self.ca.as_ref().zip(self.ca_key.as_ref());
         let imported = imported.map(|(chain, key)| certificates::import_ca(chain, key)).transpose()?;
 
@@ -72,12 +79,6 @@ impl Init {
             properties::require_applied(&site, kept, &settings)?;
         }
         let mut has_written = write_private(&site, imported)?;
-        if hosts.iter().any(lends_cloud_role) {
-            terminal::warn(
-                "the store has no keys, so the nodes will use a cloud role, which connectors on the same hosts can use \
-                 too; delete the directory if it is not deployed yet, and put the workers elsewhere with --connect HOSTS",
-            );
-        }
 
         // Each node can run a REST proxy. The proxies forward requests to each other only if they share this secret, so
         // that of an existing node is used again.
@@ -184,11 +185,7 @@ impl Init {
 /// Whether a worker runs beside a node that gets its access to the store from the machine.
 /// The worker's connectors could then use that cloud role too.
 pub(super) fn lends_cloud_role(host: &Host) -> bool {
-    let Some(node) = host.parts.get(&Part::Node) else { return false };
-    let value = |key: &str| pairs::value(node, key).filter(|value| !value.is_empty());
-    let is_in_cloud = value(STORE_URL).is_some_and(|url| !url.starts_with("file:"));
-    let has_key = value("vltava.store.secret.access.key").or(value("vltava.store.session.token")).is_some();
-    host.has(Part::Connect) && is_in_cloud && !has_key
+    host.has(Part::Connect) && host.parts.get(&Part::Node).is_some_and(properties::uses_cloud_role)
 }
 
 /// A repeated `init` completes the directory. With other hosts or another CA, it would mix two clusters.

@@ -282,3 +282,19 @@ pub(super) fn validate(properties: &Pairs, settings: &Pairs) -> Result<Vec<Strin
         }
     }
 }
+
+/// Whether a node gets its access to the object store from its machine. A connector on that machine could use it too.
+pub(super) fn uses_cloud_role(node: &Pairs) -> bool {
+    let value = |key: &str| pairs::value(node, key).filter(|value| !value.is_empty());
+    let is_in_cloud = value(STORE_URL).is_some_and(|url| !url.starts_with("file:"));
+    is_in_cloud && value("vltava.store.secret.access.key").or(value("vltava.store.session.token")).is_none()
+}
+
+/// The failure for a host whose worker would get the cloud role of its node. `move_workers` is one remedy.
+pub(super) fn shared_cloud_role(move_workers: &str) -> Failure {
+    Failure::new(format!(
+        "the store has no keys, so the node would use a cloud role, with which any connector on its host could read the \
+         backup; {move_workers}, set vltava.store.access.key.id and vltava.store.secret.access.key, or accept that with \
+         --share-cloud-role"
+    ))
+}

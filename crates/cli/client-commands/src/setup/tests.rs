@@ -106,9 +106,19 @@ fn cloud_role_is_lent_only_to_a_worker_beside_a_node_without_keys() {
     ] {
         let temporary = tempfile::tempdir().unwrap();
         let prod = temporary.path().join("prod");
-        run(&prod, &format!("init a {flags}")).unwrap();
+        let line = format!("init a {flags}");
+        if expected {
+            assert!(run(&prod, &line).unwrap_err().to_string().contains("--connect HOSTS") && !prod.exists());
+            run(&prod, &format!("{line} --share-cloud-role")).unwrap();
+        }
+        run(&prod, &line).unwrap();
+        run(&prod, "add b").unwrap();
         let hosts = Site::open(&prod).unwrap().hosts().unwrap();
         assert_eq!(hosts.iter().any(init::lends_cloud_role), expected, "{flags}");
+        if flags == "--store file:///lake" {
+            let failure = run(&prod, "add c --set vltava.store.url=s3://lake/a").unwrap_err();
+            assert!(failure.to_string().contains("--share-cloud-role") && !prod.join("c").exists());
+        }
     }
 }
 

@@ -71,6 +71,9 @@ pub(super) struct Options {
     /// Deploy properties that lower the nodes' retention, which deletes records.
     #[arg(long, conflicts_with = "no_ssh")]
     accept_lower_retention: bool,
+    /// Run a Connect worker beside a node that uses a cloud role, although its connectors can then read the backup.
+    #[arg(long)]
+    share_cloud_role: bool,
     /// The limit for each wait, such as for a restarted node's replicas.
     #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_WAIT_SECONDS, value_parser = terminal::parse::seconds::<u32>)]
     wait: u32,
@@ -92,6 +95,7 @@ impl Default for Options {
             restart_now: Vec::new(),
             overwrite_newer: false,
             accept_lower_retention: false,
+            share_cloud_role: false,
             wait: DEFAULT_WAIT_SECONDS,
             revokes: false,
             first_host: None,
@@ -450,8 +454,12 @@ fn check_hosts<'a>(
     Ok((processes, problems))
 }
 
-/// Fails if the host's new properties would delete records, unless the options accept that.
+/// Fails if the host's new properties would delete records or lend a cloud role, unless the options accept that.
 fn require_consent(site: &Site, host: &Host, states: &BTreeMap<Part, State>, options: &Options) -> Result<(), Failure> {
+    let starts_cloud_role = states.get(&Part::Node).is_some_and(|node| node.difference.starts_cloud_role);
+    if starts_cloud_role && host.has(Part::Connect) && !options.share_cloud_role {
+        return Err(super::properties::shared_cloud_role("move the worker to another host").about(&host.name));
+    }
     let deletion = states.get(&Part::Node).and_then(State::deletion);
     let Some(deletion) = deletion.filter(|_| !options.accept_lower_retention) else { return Ok(()) };
     Err(Failure::new(terminal::visible(&format!(

@@ -77,6 +77,9 @@ pub(super) struct Install {
     /// Install properties that lower the node's retention, which deletes records.
     #[arg(long)]
     accept_lower_retention: bool,
+    /// Run a Connect worker beside a node that uses a cloud role, although its connectors can then read the backup.
+    #[arg(long)]
+    share_cloud_role: bool,
     /// Install nothing. Report the host's last deployment, or record the next one. Only `deploy` uses this.
     #[arg(long, hide = true, conflicts_with_all = ["check", "format", "replace", "no_start", "restart"])]
     stamp: bool,
@@ -189,6 +192,10 @@ impl Install {
                 return Err(Failure::new(format!(
                     "{deletion}; if they are the newest ones and that is meant, add --accept-lower-retention"
                 )));
+            }
+            let has_worker = targets.iter().any(|other| other.part == Part::Connect);
+            if state.difference.starts_cloud_role && has_worker && !self.share_cloud_role {
+                return Err(super::properties::shared_cloud_role("move the worker to another host"));
             }
             if !state.difference.keys.is_empty() {
                 let keys = Vec::from_iter(state.difference.keys).join(", ");
@@ -306,7 +313,9 @@ impl Target {
         let mut difference = Difference::default();
         if let Some(installed) = installed.filter(|installed| !samples.contains(installed)) {
             let (installed, _) = Properties::parse(part.properties_file(), &installed)?.effective();
-            difference = Difference::between(&installed, &properties);
+            let names = wanted.keys().map(String::as_str).filter(|name| *name != part.properties_file());
+            let changed_files = Vec::from_iter(names.filter(|name| installation.changes(&directory.join(name))));
+            difference = Difference::between(&installed, &properties, &changed_files);
         }
         Ok(Target { part, group, installation, disks, difference })
     }
