@@ -2,10 +2,12 @@
 
 import shutil
 
+import pytest
 from confluent_kafka import Producer
 
 from harness.cluster import Cluster
 from harness.environment import VLTAVA, Kind
+from harness.expectations import CheckError
 from harness.java import client_java
 from harness.node import Node, combined_settings
 from harness.ports import reserve_address
@@ -96,5 +98,6 @@ def test_clients_work_through_a_rotation_and_kafka_opens_its_record(folder):
         node.kind = Kind.KAFKA
         cluster.start()
         Librdkafka(new).send()
-        vltava("users", "rotate", "shop", "--keep-old", "0")
+        with pytest.raises(CheckError, match="the old password no longer works(?s:.*)cannot close them"):
+            vltava("users", "rotate", "shop", "--keep-old", "0")
         vltava("users", "add", "other")

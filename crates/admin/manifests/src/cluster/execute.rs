@@ -34,6 +34,7 @@ enum Phase {
     Quotas,
     RotatePasswords,
     SetPasswords,
+    Disconnect,
     Record(Credential),
     AddReplicas,
     Configs,
@@ -48,7 +49,7 @@ enum Phase {
 
 /// The first phases, after which the objects belong to the owner.
 const CLAIMING_PHASES: usize = 3;
-const PHASES: [Phase; 26] = [
+const PHASES: [Phase; 27] = [
     Phase::CheckPermission,
     Phase::CheckOwners,
     // An object has its owner's record for as long as it may exist.
@@ -64,9 +65,10 @@ const PHASES: [Phase; 26] = [
     Phase::AddDenials,
     Phase::Quotas,
     Phase::RotatePasswords,
-    // A replaced password may have leaked, so it ends before its user gains anything.
+    // A replaced password may have leaked, so it ends, with its connections, before its user gains anything.
     Phase::SetPasswords,
     Phase::Record(Credential::Password),
+    Phase::Disconnect,
     Phase::AddAllowances,
     Phase::RemoveAllowances,
     Phase::RemoveDenials,
@@ -158,6 +160,7 @@ impl Cluster {
             // A rotation replaces a password, but can keep the old one valid for a time.
             Phase::RotatePasswords => Box::pin(self.rotate_passwords(plan, observer)),
             Phase::SetPasswords => Box::pin(self.alter_passwords(plan, true, observer)),
+            Phase::Disconnect => Box::pin(self.disconnect(plan, observer)),
             // This records the credential in the claims of the users that have just got or lost it.
             Phase::Record(credential) => Box::pin(self.record_credential(plan, credential)),
             // A stored claim can contain a fingerprint, which is a hash of the object's secrets. Every team may read
@@ -194,6 +197,7 @@ mod tests {
     #[test]
     fn old_password_ends_before_its_user_gains_access() {
         let mut later = PHASES.into_iter().skip_while(|phase| !matches!(phase, Phase::SetPasswords));
+        assert!(later.any(|phase| matches!(phase, Phase::Disconnect)));
         assert!(later.any(|phase| matches!(phase, Phase::AddAllowances)));
         assert!(later.any(|phase| matches!(phase, Phase::RemoveDenials)));
     }

@@ -5,10 +5,11 @@
 
 use std::time::Duration;
 
+use activity::disconnect;
 use activity::passwords::{self, PasswordError};
 use security::{Acl, Permission};
 use types::ErrorCode;
-use vltava_client::{AclFilter, Execution, PatternFilter, QuotaEntity, QuotaEntityKind, ScramChange};
+use vltava_client::{AclFilter, Execution, PatternFilter, QuotaEntity, QuotaEntityKind, ScramChange, ScramMechanism};
 
 use super::{BATCH, Cluster, Observer};
 use crate::plan::OWNER_ITERATIONS;
@@ -161,6 +162,41 @@ impl Cluster {
         if let Some(step) = plan.steps.get_mut(&crate::ObjectId::new(Kind::User, &format!("User:{user}"))) {
             step.fail(problem);
         }
+    }
+
+    /// Closes the connections of the users whose passwords were replaced. They would otherwise stay authenticated.
+    pub(super) async fn disconnect(&self, plan: &mut Plan, observer: &dyn Observer) {
+        let replaced = plan.runnable().into_iter().filter_map(|(id, step)| {
+            let (password, _) = step.change.user.password.as_ref().filter(|_| step.change.user.ends_password)?;
+            Some((id.clone(), id.user_name()?.to_owned(), password.text.as_deref()?.to_owned()))
+        });
+        let replaced = Vec::from_iter(replaced);
+        for (index, (id, user, password)) in replaced.iter().enumerate() {
+            observer.progress(index as u64, replaced.len() as u64, "closing connections");
+            let cause = match self.close_connections(user, password).await {
+                Ok(remaining) if remaining.is_empty() => continue,
+                Ok(remaining) => remaining.join("; "),
+                // As in Strimzi, a password must still be able to change in a cluster with Apache Kafka.
+                Err(error @ PasswordError::CannotCompare(_)) => {
+                    observer.warn(&format!("the connections of the old password of {user} stay open: {error}"));
+                    continue;
+                }
+                Err(error) => error.to_string(),
+            };
+            if let Some(step) = plan.steps.get_mut(id) {
+                step.fail(Problem::new(format!(
+                    "its password has changed, but connections with the old one may stay open: {cause}. The next run \
+                     does not close them; `vltava users set --disconnect` with the new password does"
+                )));
+            }
+        }
+    }
+
+    /// Returns the reasons why some connections may still be open.
+    async fn close_connections(&self, user: &str, password: &str) -> Result<Vec<String>, PasswordError> {
+        let credentials = passwords::wait_for(&self.admin, user, password, &[ScramMechanism::Sha512]).await?;
+        let closed = disconnect::user_with_new_password(&self.admin, user, password, &credentials).await;
+        Ok(closed.map_err(PasswordError::Request)?.remaining)
     }
 
     /// Sets the new passwords if `sets` is true, and otherwise deletes the revoked ones.

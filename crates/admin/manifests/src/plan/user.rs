@@ -36,6 +36,8 @@ pub(crate) struct UserChange {
     /// The user's existing credentials rotate to that password, and keep the old one for this long.
     pub(crate) keep_old: Option<Duration>,
     pub(crate) replaces_password: bool,
+    /// The brokers have another password, which ends at once.
+    pub(crate) ends_password: bool,
     /// What the claim has before the change.
     pub(crate) initial_credential: Option<Credential>,
     /// What the claim gets once the password is set, or the user is removed.
@@ -205,6 +207,7 @@ fn compare_credentials(step: &mut Step, desired: &User, state: &UserState, reque
             }
             step.change.user.password = Some((password.clone(), mechanisms));
             step.change.user.keep_old = keep_old;
+            step.change.user.ends_password = keep_old.is_none() && state.has_same_password == Some(false);
         }
         (Some(Authentication::Scram), None) if !has_credential => {
             let remedy = "add a Secret to the input, or run `vltava users set`";

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use testkit::{Authority, BrokerProcess};
-use vltava_client::{Admin, AdminConfig};
+use vltava_client::{Admin, AdminConfig, NewDelegationToken};
 
 use super::{Operator, VLTAVA};
 
@@ -37,6 +37,7 @@ impl Site {
             ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
             ("super.users", "User:admin;User:ANONYMOUS"),
             ("group.initial.rebalance.delay.ms", "0"),
+            ("delegation.token.secret.key", "only-for-this-test"),
         ];
         let mut node = BrokerProcess::prepare_with(Path::new(VLTAVA), &["PLAINTEXT", "SASL_SSL", "CONTROLLER"], &set);
         node.format();
@@ -228,8 +229,10 @@ async fn owned_user_rotates_with_apply() {
     site.fail("apply -f third.yaml --owner team --keep-old 7d");
     assert_eq!(valid(), ["first", "second"]);
 
+    let earlier = site.connected("second").await;
     site.run("apply -f third.yaml --owner team");
     assert_eq!(valid(), ["third"]);
+    assert!(earlier.describe_cluster(false).await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -287,6 +290,37 @@ async fn leaked_password_loses_its_open_connections() {
     let thief = site.connected("admin.properties").await;
     assert!(site.run("users rotate admin --keep-old 0 --password-file new.password").contains("\nclosed "));
     assert!(thief.describe_cluster(false).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_changed_password_loses_its_connections() {
+    let site = Site::start().await;
+    site.run("users add shop");
+    std::fs::write(site.path("same"), site.password()).unwrap();
+    std::fs::write(site.path("other"), "another-secret").unwrap();
+
+    let client = site.connected(FILES[0]).await;
+    assert_eq!(site.run("users set shop --password-file same"), "user shop: credentials set\n");
+    // The old password must not survive in this mechanism.
+    site.run("users set shop --password-file same --mechanism SCRAM-SHA-256");
+    assert!(site.run("users set shop --password-file other").contains("user shop: closed "));
+    assert!(client.describe_cluster(false).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leaked_password_loses_its_delegation_tokens() {
+    let site = Site::start().await;
+    site.run("users add shop");
+    site.run("users add bob --role operator");
+    site.connected(FILES[0]).await.create_delegation_token(NewDelegationToken::default()).await.unwrap();
+    site.run(ROTATE);
+    assert!(site.run("tokens list").contains("User:shop"));
+
+    let hidden = site.operator.try_run(&site.line("bob/client.properties", "users rotate shop --keep-old 0"));
+    let error = String::from_utf8_lossy(&hidden.stderr);
+    assert!(!hidden.status.success() && error.contains("DescribeTokens on User:shop"), "{hidden:?}");
+    assert!(site.run("users rotate shop --keep-old 0").contains("expired 1 delegation token"));
+    site.operator.wait_for_output(&site.line("admin.properties", "tokens list"), "no tokens").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,6 +6,7 @@ use activity::disconnect::{self, Disconnected};
 use activity::passwords::{self, PasswordError, Stored};
 use terminal::connect::settings::{self, Settings};
 use terminal::exit::Failure;
+use terminal::output::{Report, counted};
 use vltava_client::{Admin, AdminConfig, ScramMechanism};
 
 /// How often the command tries its own new password, which a broker rejects until it has learned of it.
@@ -52,6 +53,24 @@ impl NewPassword<'_> {
         // The request identifies the new credentials, so that a broker closes the connections only once the user has no
         // others there.
         Ok(disconnect::user_with_new_password(own.as_ref().unwrap_or(admin), user, password, &credentials).await?)
+    }
+
+    /// Expires the user's delegation tokens, and adds the result to the report. Close the connections first, because
+    /// they could create new tokens.
+    pub(super) async fn expire_tokens(&self, admin: &Admin, settings: &Settings, report: &mut Report) {
+        let expired = match self.own_client(settings) {
+            Ok(own) => super::tokens::expire_all(own.as_ref().unwrap_or(admin), self.user).await,
+            Err(failure) => Err(failure),
+        };
+        match expired {
+            Ok(count) => {
+                if count > 0 {
+                    report.line(format!("user {}: expired {}", self.user, counted(count, "delegation token")));
+                }
+                report.set("expired_tokens", count);
+            }
+            Err(failure) => report.refuse("delegation tokens of", self.user, failure),
+        }
     }
 
     /// A client with the new password, if the command itself authenticates as this user with a changed mechanism.

@@ -5,13 +5,14 @@ mod connection;
 mod directory;
 mod disconnect;
 mod rotate;
+mod tokens;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use activity::disconnect::Disconnected;
-use activity::passwords::PasswordError;
+use activity::passwords::{self, PasswordError, Stored};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use terminal::connect::{Connect, block_on};
@@ -59,7 +60,8 @@ struct List {
 #[derive(Debug, Args)]
 #[command(
     after_help = "The password is never passed on the command line. The cluster receives only a salted hash of it.
-Earlier passwords end at once; `vltava users rotate` keeps the old one for some time.
+Earlier passwords end at once, and their connections are closed. `vltava users rotate` keeps the
+old one for some time.
 
 Examples:
   vltava users set alice --password-file alice.password
@@ -71,13 +73,14 @@ struct Set {
     user: String,
     #[command(flatten)]
     password: Password,
-    /// SCRAM-SHA-256 or SCRAM-SHA-512; may be repeated.
-    #[arg(long, value_name = "MECHANISM", value_parser = mechanism, default_value = "SCRAM-SHA-512")]
+    /// SCRAM-SHA-256 or SCRAM-SHA-512; may be repeated [default: SCRAM-SHA-512, and SCRAM-SHA-256 if the user has it].
+    #[arg(long, value_name = "MECHANISM", value_parser = mechanism)]
     mechanism: Vec<ScramMechanism>,
     /// SCRAM iterations, 4096 to 16384. More iterations slow down both password guessing and authentication.
     #[arg(long, value_name = "NUMBER")]
     iterations: Option<u32>,
-    /// Also close the user's connections to all brokers, which otherwise stay open. Use it after a leak.
+    /// Close the user's connections even if the password is the same, and expire its delegation tokens. Use it after a
+    /// leak.
     #[arg(long)]
     disconnect: bool,
 }
@@ -214,35 +217,81 @@ impl List {
 
 impl Set {
     async fn run(self, connect: &Connect) -> Result<Report, Failure> {
-        // Only `--disconnect` needs the settings: if the command changes its own password, it must connect again.
-        let (admin, settings) = if self.disconnect {
-            connection::open(connect).map(|(admin, settings)| (admin, Some(settings)))?
-        } else {
-            (connect.admin()?, None)
-        };
+        // Only brokers describe credentials and close connections.
+        if connect.bootstrap_controller.is_some() && !self.disconnect {
+            terminal::warn("with --bootstrap-controller, the connections of an earlier password stay open");
+            let mechanisms = self.mechanisms(&BTreeMap::new());
+            return self.set(&connect.admin()?, &self.password.read_text()?, &mechanisms).await;
+        }
+        // If the command changes its own password, it needs the settings to connect again.
+        let (admin, settings) = connection::open(connect)?;
         let password = self.password.read_text()?;
-        let changes = self.mechanism.iter().map(|&mechanism| {
-            let change =
-                ScramChange::Set { mechanism, password: password.as_str().into(), iterations: self.iterations };
-            (self.user.clone(), change)
-        });
-        let mut report = alter(&admin, changes.collect(), "credentials set").await?;
-        if report.has_failures() {
+        let existing = credentials_of(&admin, &self.user).await.map_err(PasswordError::Request);
+        let existing = existing.map_err(|error| failure(&self.user, error))?;
+        let mechanisms = self.mechanisms(&existing);
+        let has_password = mechanisms.iter().any(|mechanism| existing.contains_key(mechanism));
+        let closes = self.disconnect || (has_password && self.ends_password(&admin, &password, &mechanisms).await);
+
+        let mut report = self.set(&admin, &password, &mechanisms).await?;
+        if report.has_failures() || !closes {
             return Ok(report);
         }
-
-        // An owner manages a user from a document, with `vltava apply`. This warns if one has the password in a Secret.
-        crate::ownership::warn_of_password(&admin, &self.user).await;
-        if let Some(settings) = settings {
-            let new = NewPassword { user: &self.user, password: &password, mechanisms: &self.mechanism };
-            match new.close_connections(&admin, &settings).await {
-                Ok(result) => {
-                    report.line(format!("user {}: closed {}", self.user, counted(result.closed, "connection")));
-                    report_remaining(&mut report, &self.user, &result);
-                }
-                // `refuse` records a failure that the command itself has found.
-                Err(failure) => report.refuse("connections of", &self.user, failure),
+        let new = NewPassword { user: &self.user, password: &password, mechanisms: &mechanisms };
+        match new.close_connections(&admin, &settings).await {
+            Ok(result) => {
+                report.line(format!("user {}: closed {}", self.user, counted(result.closed, "connection")));
+                report_remaining(&mut report, &self.user, &result);
             }
+            // `refuse` records a failure that the command itself has found.
+            Err(failure) => report.refuse("connections of", &self.user, failure),
+        }
+        if self.disconnect {
+            new.expire_tokens(&admin, &settings, &mut report).await;
+        } else if report.has_failures() {
+            report.line("the password is set, so add --disconnect when you repeat the command");
+        }
+        Ok(report)
+    }
+
+    /// Without `--mechanism`, all `existing` credentials change. The old password would otherwise stay valid in one.
+    fn mechanisms(&self, existing: &BTreeMap<ScramMechanism, u32>) -> Vec<ScramMechanism> {
+        if !self.mechanism.is_empty() {
+            return self.mechanism.clone();
+        }
+        let is_set =
+            |mechanism: &ScramMechanism| *mechanism == ScramMechanism::Sha512 || existing.contains_key(mechanism);
+        ScramMechanism::ALL.into_iter().filter(is_set).collect()
+    }
+
+    /// Whether the change ends another password, whose connections the brokers can then close. Scripts set the same
+    /// password again and again, which must not disturb the user's clients.
+    async fn ends_password(&self, admin: &Admin, password: &str, mechanisms: &[ScramMechanism]) -> bool {
+        let cause = match passwords::compare(admin, &self.user, password).await {
+            Ok(mut others) => {
+                others.retain(|stored| !stored.is_equal || stored.old_end_ms.is_some());
+                let is_changed = |stored: &Stored| mechanisms.contains(&stored.mechanism);
+                match others.iter().find(|stored| !is_changed(stored)) {
+                    Some(kept) if others.iter().any(is_changed) => {
+                        format!("the user keeps another password for {}", kept.mechanism.name())
+                    }
+                    _ => return others.iter().any(is_changed),
+                }
+            }
+            Err(error @ PasswordError::CannotCompare(_)) => error.to_string(),
+            Err(_) => return true,
+        };
+        terminal::warn(&format!("the connections of an earlier password stay open, because {cause}"));
+        false
+    }
+
+    async fn set(&self, admin: &Admin, password: &str, mechanisms: &[ScramMechanism]) -> Result<Report, Failure> {
+        let changes = mechanisms.iter().map(|&mechanism| {
+            (self.user.clone(), ScramChange::Set { mechanism, password: password.into(), iterations: self.iterations })
+        });
+        let report = alter(admin, changes.collect(), "credentials set").await?;
+        // An owner manages a user from a document, with `vltava apply`. This warns if one has the password in a Secret.
+        if !report.has_failures() {
+            crate::ownership::warn_of_password(admin, &self.user).await;
         }
         Ok(report)
     }

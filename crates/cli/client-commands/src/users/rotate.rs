@@ -18,7 +18,7 @@ use vltava_client::{Admin, ScramMechanism};
 use super::connection::{self, Connection};
 use super::directory::{Directory, generate_password};
 use super::disconnect::NewPassword;
-use super::{credentials_of, failure, keep_old, login_name, minute, set_password};
+use super::{credentials_of, failure, keep_old, login_name, minute, report_remaining, set_password};
 
 /// An end within this time is printed with its time of day.
 const NEAR_MS: i64 = 2 * 86_400_000;
@@ -32,7 +32,7 @@ Repeat the command to finish an interrupted run.
 
 Examples:
   vltava users rotate shop --keep-old 7d
-  vltava users rotate shop --keep-old 0                    after a leak: ends the earlier passwords and connections
+  vltava users rotate shop --keep-old 0                    after a leak: ends the passwords, connections and tokens
   vltava users rotate alice --keep-old 1d --password-file alice.password")]
 pub(super) struct Rotate {
     /// The user.
@@ -89,9 +89,9 @@ impl Rotate {
             }
             let no_files = Vec::new();
             let mut report = report(user, &format!("user {user}: password changed"), no_files, end_ms);
-            // `close_connections` needs the new password to wait until the brokers accept no other one.
+            // `lock_out` needs the new password to wait until the brokers accept no other one.
             let new = NewPassword { user, password: &password, mechanisms: &mechanisms };
-            self.close_connections(&admin, &settings, &new, &mut report).await;
+            self.lock_out(&admin, &settings, &new, &mut report).await;
             return Ok(report);
         }
 
@@ -118,30 +118,27 @@ impl Rotate {
         let verb = if directory.password().is_some() { "rewrote" } else { "wrote" };
         let mut report = report(user, &format!("{verb} {}", directory.name()), written, end_ms);
         let new = NewPassword { user, password: &password, mechanisms: &mechanisms };
-        self.close_connections(&admin, &settings, &new, &mut report).await;
+        self.lock_out(&admin, &settings, &new, &mut report).await;
         Ok(report)
     }
 
-    /// With `--keep-old 0`, closes the connections of the earlier passwords. The rotation itself has succeeded, also in
-    /// a cluster that cannot do that, so those that remain are only a warning.
-    async fn close_connections(&self, admin: &Admin, settings: &Settings, new: &NewPassword<'_>, report: &mut Report) {
+    /// With `--keep-old 0`, closes the connections of the earlier passwords, and expires the user's delegation tokens.
+    /// Each one that may remain is a failure in the report, because a thief could still use it.
+    async fn lock_out(&self, admin: &Admin, settings: &Settings, new: &NewPassword<'_>, report: &mut Report) {
         if !self.ends_old_password() {
             return;
         }
-        // The box keeps the inner future's size out of this one.
-        let remaining = match Box::pin(new.close_connections(admin, settings)).await {
+        // The boxes keep the inner futures' sizes out of this one.
+        match Box::pin(new.close_connections(admin, settings)).await {
             Ok(result) => {
                 if result.closed > 0 {
                     report.line(format!("closed {} of the user", counted(result.closed, "connection")));
                 }
-                report.set("closed_connections", result.closed);
-                result.remaining
+                report_remaining(report, &self.user, &result);
             }
-            Err(failure) => vec![failure.to_string()],
-        };
-        for reason in remaining {
-            terminal::warn(&terminal::visible(&format!("connections with the old password may stay open: {reason}")));
+            Err(failure) => report.refuse("connections of", &self.user, failure),
         }
+        Box::pin(new.expire_tokens(admin, settings, report)).await;
     }
 
     /// The password of an interrupted run, or else a new one.
