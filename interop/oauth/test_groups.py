@@ -107,7 +107,8 @@ def test_console_follows_the_groups(folder, provider):
     node.format()
     with node:
         assert vltava("topics", "create", "topic-for-all", "topic-for-staff", "-b", node.address).returncode == 0
-        for words in [["Group:staff", "--topic", "*"], ["Group:guests", "--deny", "--topic", "topic-for-staff"]]:
+        for words in [["Group:staff", "--topic", "*", "--include-internal"],
+                      ["Group:guests", "--deny", "--topic", "topic-for-staff"]]:
             assert add_acl(node, *words).returncode == 0
 
         def topics(*groups):
@@ -133,7 +134,7 @@ def test_apache_kafka_as_controller_grants_no_more_than_the_acls(folder, provide
     with kafka:
         eventually("the brokers", lambda: protocol.brokers(kafka.port), {1})
         assert findings() == {"strimzi-options": "warning"}
-        for words in [["Group:guests", "--deny", "--topic", "denied"], ["User:alice", "--topic", "*"]]:
+        for words in [["Group:guests", "--deny", "--topic", "denied"], ["User:alice", "--topic", "orders"]]:
             assert add_acl(kafka, *words).returncode == 0
         with broker:
             eventually("the brokers", lambda: protocol.brokers(kafka.port), {1, 2})

@@ -18,8 +18,8 @@ from tables.writers import in_node
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 # By user, the arguments of `vltava acls add`. Those of `tables` are the ones that the manual lists.
 ACLS = {
-    "tables": ["--operation read,describe-configs --topic *", "--operation read --group vltava-tables",
-               "--operation describe,describe-configs --cluster"],
+    "tables": ["--operation read,describe-configs --topic * --include-internal",
+               "--operation read --group vltava-tables", "--operation describe,describe-configs --cluster"],
     "reader": ["--operation read --topic orders"],
     "viewer": ["--operation describe --topic orders"],
     "owner": ["--operation all --topic orders"],

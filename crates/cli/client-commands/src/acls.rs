@@ -113,8 +113,8 @@ struct Entry {
     /// Treat the resource names as prefixes.
     #[arg(long)]
     prefixed: bool,
-    /// Let `*` or a prefix in a role include the services' own topics and groups, which contain passwords.
-    #[arg(long, requires = "role")]
+    /// Let `*` or a prefix include the services' own topics and groups, which contain passwords.
+    #[arg(long, conflicts_with = "deny")]
     include_internal: bool,
     /// Deny the operations. A deny ACL overrides any allow ACL.
     #[arg(long)]
@@ -258,6 +258,7 @@ impl Add {
                 acls.extend(roles::acls(&entry.role, principal, &scope)?);
                 continue;
             }
+            self.check_internal_topics(principal)?;
             for (kind, name) in resources.some()? {
                 acls.extend(entry.operation.iter().map(|&operation| Acl {
                     kind,
@@ -271,6 +272,29 @@ impl Add {
             }
         }
         Ok(acls)
+    }
+
+    /// Fails if `--operation` would let the principal read an internal topic that the user has not named. It adds no
+    /// denials as a role does, because the principal may be a service or an administrator that needs those topics.
+    fn check_internal_topics(&self, principal: &str) -> Result<(), Failure> {
+        let Add { resources, entry } = self;
+        let reads = entry.operation.iter().any(|it| matches!(it, Granted::All | Granted::One(AclOperation::Read)));
+        if !reads || entry.deny || entry.include_internal {
+            return Ok(());
+        }
+        for topic in resources.topic.iter().filter(|topic| entry.prefixed || *topic == "*") {
+            let scope = Scope { topics: vec![topic.clone()], is_prefixed: entry.prefixed, ..Scope::default() };
+            // The role rejects a pattern that overlaps an internal name, or limits it with denials.
+            let of_role = roles::acls(&[Role::Consumer], principal, &scope);
+            if !of_role.is_ok_and(|acls| acls.iter().all(|acl| acl.permission == AclPermission::Allow)) {
+                return Err(Failure::usage(terminal::visible(&format!(
+                    "--topic '{topic}' would let {principal} read internal topics, which have the connectors' passwords \
+                     and the history of all changes; name other topics, use --role consumer, which keeps `*` away from \
+                     them, or add --include-internal"
+                ))));
+            }
+        }
+        Ok(())
     }
 
     async fn run(self, admin: &Admin) -> Result<Report, Failure> {

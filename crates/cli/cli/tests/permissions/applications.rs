@@ -87,6 +87,10 @@ async fn each_denied_command_prints_a_grant_that_lets_it_succeed() {
 async fn wide_roles_reach_the_services_topics_only_on_purpose() {
     let site = Site::start().await;
     site.run("vltava topics create orders connect-configs && echo secret | vltava produce connect-configs");
+    for grant in ["read --topic '*'", "all --topic __ --prefixed"] {
+        assert!(site.fail(&format!("vltava acls add --principal User:shop --operation {grant}")).contains("internal"));
+        site.run(&format!("vltava acls add --principal User:other --operation {grant} --include-internal"));
+    }
     site.run("vltava acls add --principal User:shop --role consumer --topic '*'");
     site.run("as shop vltava consume orders");
     site.fail("as shop vltava consume connect-configs");

@@ -94,7 +94,7 @@ async fn the_history_combines_an_operation_and_exports_each_entry_of_a_period() 
     }
     user.run("topics create guarded --config vltava.deletion.protection.enable=true").succeeded();
     user.run("topics create copy --like guarded").succeeded();
-    user.run("topics delete copy").succeeded();
+    user.run("topics delete copy -X client.id==1+1").succeeded();
 
     let history = async || user.run("cluster history").succeeded().out;
     let text = testkit::wait_until("all is recorded", history, |text| text.contains("delete topic copy")).await;
@@ -102,6 +102,8 @@ async fn the_history_combines_an_operation_and_exports_each_entry_of_a_period() 
 
     let csv = user.run("cluster history --kind broker --since 1h --csv").succeeded().out;
     assert!(csv.starts_with("time,user,") && csv.matches(r#""alter","broker","1""#).count() == 2, "{csv}");
+    let csv = user.run("cluster history --topic copy --csv").succeeded().out;
+    assert!(csv.contains(r#""'=1+1""#), "{csv}");
     assert_eq!(user.run("cluster history --until 1h --csv").succeeded().out.lines().count(), 1);
     assert!(user.run("cluster history --since 1h --until 2h").err.contains("--since must be before --until"));
 }

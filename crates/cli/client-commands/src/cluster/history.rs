@@ -56,10 +56,10 @@ pub(super) struct History {
     /// The number of changes [default: 50, and all with --csv].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
-    /// Print CSV, with one row for each entry.
+    /// Print CSV, with one row for each entry. Text that a spreadsheet would run as a formula gets an apostrophe.
     #[arg(long, conflicts_with = "json")]
     csv: bool,
-    /// Write the CSV for a spreadsheet: with a byte-order mark, and an apostrophe before text that would run as a formula.
+    /// Start the CSV with the byte-order mark that Excel needs.
     #[arg(long, requires = "csv")]
     spreadsheet: bool,
 }
@@ -150,12 +150,12 @@ fn print_csv(mut history: history::ChangeHistory, is_for_spreadsheet: bool) -> R
     let entries = export::take_entries(&mut history, LIMIT_NOTE, runtime::Clock::system().now_ms());
 
     let mark = if is_for_spreadsheet { csv::BYTE_ORDER_MARK } else { "" };
-    let cell = |text: &str| if is_for_spreadsheet { csv::cell(text).0 } else { csv::quoted(text) };
     terminal::print(&format!("{mark}{}\n", export::COLUMNS.join(",")))?;
     for entries in entries.chunks(ROWS_PER_WRITE) {
         let mut rows = Report::new();
         for change in entries {
-            let cells = export::row(change, time::format(change.at_ms)).map(|text| cell(&text));
+            // Any client can choose a name, and auditors open the file in a spreadsheet. `--json` has the exact text.
+            let cells = export::row(change, time::format(change.at_ms)).map(|text| csv::cell(&text).0);
             // On a terminal, `terminal::data` escapes control characters.
             rows.data(terminal::data(&cells.join(",")));
         }
