@@ -149,6 +149,9 @@ impl EventRouter {
             (Value::Timestamp(ms), _) | (Value::Int64(ms), Some("Timestamp")) => local(ms),
             (Value::Int64(micros), Some("MicroTimestamp")) => local(micros / 1000),
             (Value::Int64(nanos), Some("NanoTimestamp")) => local(nanos / 1_000_000),
+            (Value::String(text), Some("IsoTimestamp")) => {
+                text.parse().ok().map(jiff::Timestamp::as_millisecond).and_then(local)
+            }
             // Such a string has its own offset, so the configured zone does not apply.
             (Value::String(text), Some(_)) => text.parse().ok().map(jiff::Timestamp::as_millisecond),
             _ => None,

@@ -50,6 +50,7 @@ fn local_timestamp_follows_its_zone_and_never_lies_hours_ahead() {
     let mut columns =
         Vec::from(["id", "aggregatetype", "aggregateid", "payload"].map(|it| (it, optional(Type::String))));
     columns.push(("at", optional(Type::Int64).named("io.debezium.time.Timestamp")));
+    columns.push(("iso", optional(Type::String).named("io.debezium.time.IsoTimestamp")));
     let row = Schema::structure(columns.into_iter().map(|(name, schema)| Field::new(name, schema)));
     let parts = [
         ("before", row.clone().with_optional(true)),
@@ -57,11 +58,15 @@ fn local_timestamp_follows_its_zone_and_never_lies_hours_ahead() {
         ("op", optional(Type::String)),
         ("ts_ms", optional(Type::Int64)),
     ];
-    let event = json!({"op": "c", "ts_ms": 9000, "after": {"aggregatetype": "a", "at": 19_807_000}});
+    let after = json!({"aggregatetype": "a", "at": 19_807_000, "iso": "1970-01-01T05:30:07Z"});
+    let event = json!({"op": "c", "ts_ms": 9000, "after": after});
     let event = record(Some(structure(parts).named("db.users.Envelope")), &event.to_string());
     for (zone, expected) in [("", 9000), ("Asia/Kolkata", 7000), ("UTC", 19_807_000)] {
-        let spec = format!("EventRouter table.field.event.timestamp=at table.field.event.timestamp.timezone={zone}");
-        assert_eq!(apply(&spec, event.clone()).timestamp_ms, Some(expected), "{zone}");
+        for column in ["at", "iso"] {
+            let key = "table.field.event.timestamp";
+            let spec = format!("EventRouter {key}={column} {key}.timezone={zone}");
+            assert_eq!(apply(&spec, event.clone()).timestamp_ms, Some(expected), "{zone} {column}");
+        }
     }
 }
 
