@@ -122,7 +122,8 @@ def copy_equals_source(pipeline: Pipeline, seed: int, converter: str, mode: str,
     pipeline.postgres.sql(work.copy, pipeline.copy)
     pipeline.sql(work.before)
     pipeline.capture({**converters, **MODES[mode], "include.unknown.datatypes": True,
-                      "event.converting.failure.handling.mode": "warn", "auto.repair": False,
+                      "event.converting.failure.handling.mode": "warn", "inexact.copy.handling.mode": "warn",
+                      "auto.repair": False,
                       "topic.creation.default.partitions": partitions, "topic.creation.default.replication.factor": 1})
     pipeline.sql(work.after)
     # The sink would create a missing topic with one partition.

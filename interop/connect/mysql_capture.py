@@ -308,11 +308,27 @@ def misspelt_column(it: Pipeline) -> None:
     it.fails("is no column of a captured table")
 
 
+def hidden_table_and_copy(it: Pipeline) -> None:
+    """Under the connector's own name, a new capture stops rather than omit a table or publish a hidden column."""
+    user = f"{it.name}_user"
+    it.sql(f"""CREATE TABLE t (id int PRIMARY KEY, ssn text); CREATE TABLE t_backup LIKE t;
+               INSERT INTO t_backup VALUES (1, 'secret'); CREATE USER {user} IDENTIFIED BY 'secret';
+               GRANT RELOAD, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {user}; GRANT SELECT ON t TO {user}""")
+    it.start({"connector.class": "mysql", "database.user": user, "column.exclude.list": f"{it.name}.t.ssn"})
+    it.fails("may read only some tables")
+    it.start({"table.include.list": ",".join(f"{it.name}.{table}" for table in ("t", "t_backup"))})
+    it.fails("GRANT SELECT")
+    it.sql(f"GRANT SELECT ON t_backup TO {user}")
+    it.start()
+    it.fails("may be a copy of")
+
+
 SHORT: list[Callable[[Pipeline], None]] = [shop, types, rollbacks, behind, identity, settings, mysql_failures.purged,
                                            mysql_edges.swapped, truncated, mysql_history.history,
                                            mysql_pipelines.copied, mysql_pipelines.coverage,
                                            mysql_repairs.repaired, mysql_repairs.restored, mysql_repairs.indexes,
-                                           mysql_failures.reset_while_running, misspelt_column]
+                                           mysql_failures.reset_while_running, misspelt_column,
+                                           hidden_table_and_copy]
 ALL = [*SHORT, unreadable, warnings, formats, signals, busy, modes, merged_keys, *mysql_edges.SCENARIOS,
        *mysql_ddl.SCENARIOS, *mysql_history.SCENARIOS, *mysql_pipelines.SCENARIOS, types_without_names,
        *mysql_repairs.SCENARIOS, *mysql_failures.SCENARIOS]

@@ -63,7 +63,8 @@ def capture(sql, worker, page, name, variant, settings):
 
 def capture_postgres(sql, worker, postgres, database, variant, settings=None):
     name = f"{database}_{variant}"
-    own = {"database.port": postgres.port, "database.dbname": database, "slot.name": name, "publication.name": name}
+    own = {"database.port": postgres.port, "database.dbname": database, "slot.name": name, "publication.name": name,
+           "interval.handling.mode": "numeric"}
     capture(sql, worker, "postgres", name, variant, own | (settings or {}))
     return f"{name}.public.orders"
 

@@ -31,6 +31,7 @@ pub(crate) fn note_hidden(selection: &Selection, tables: &[Names]) -> Result<()>
     for Names([_, table, columns]) in tables {
         // Each column is `SCHEMA.TABLE.COLUMN`, so the slice removes the table and its dot.
         columns.iter().try_for_each(|column| selection.note_column(&table[0], &column[table[0].len() + 1..]))?;
+        selection.note_table(&table[0], columns)?;
     }
     Ok(())
 }

@@ -156,6 +156,9 @@ pub(crate) struct Envelopes {
     pub headers: Vec<Header>,
     /// `skip.messages.without.change`: an update that leaves the captured row the same gets no event.
     pub skips_unchanged: bool,
+    /// A list that does not apply, in a record about a transaction or DDL. Debezium's is null, which Protobuf cannot
+    /// hold, so under the short names it is empty.
+    pub no_list: Value,
     /// The schema of one table's event count in an END record.
     count: Schema,
     /// The schemas of the key and the value, here and in `heartbeat`.
@@ -224,6 +227,7 @@ impl Envelopes {
                 .map_or_else(|| join([config.text("topic.heartbeat.prefix"), prefix]), Text::from),
             headers: if config.flag("extended.headers.enabled") { context.map(header).into() } else { Vec::new() },
             skipped: skipped_operations(config).into_iter().map(str::to_owned).collect(),
+            no_list: if has_short_name(config) { Value::Array(Vec::new()) } else { Value::Null },
             has_tombstones: config.flag("tombstones.on.delete"),
             keyless_header: repairs_itself(config).then(|| text_header("__vltava.auto.repair", "true".to_owned())),
             skips_unchanged: config.flag("skip.messages.without.change"),
@@ -313,7 +317,7 @@ impl Envelopes {
     pub(crate) fn begin(&mut self, id: impl FnOnce() -> Value, time_us: i64) {
         self.counts = self.transaction_topic.is_some().then(Counts::default);
         // A BEGIN record has no event counts.
-        self.boundary("BEGIN", [Value::Null, Value::Null], id, time_us);
+        self.boundary("BEGIN", [Value::Null, self.no_list.clone()], id, time_us);
     }
 
     /// Appends the END record with the event counts, if the transaction's events were counted.

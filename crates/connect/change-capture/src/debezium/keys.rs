@@ -19,6 +19,8 @@ const UNSUPPORTED: Unsupported = &[
 /// Debezium's class names, the defaults are Debezium's.
 const SHORT_NAMES: [&str; 3] = ["postgres", "mysql", "mariadb"];
 
+pub(super) const EXPOSED: &str = "column.exposed.list";
+
 pub(crate) fn has_short_name(config: &Config) -> bool {
     SHORT_NAMES.contains(&config.text("connector.class").trim())
 }
@@ -121,6 +123,7 @@ pub(crate) fn selection_keys(lists: &[(&str, &str)]) -> Vec<Key> {
     let mut keys = vec![
         text("snapshot.include.collection.list", "Patterns for `SCHEMA.TABLE`. Snapshots read only these tables."),
         text("message.key.columns", "Key columns as `SCHEMA.TABLE:COLUMN,COLUMN;…`. The default is the primary key."),
+        text(EXPOSED, "Patterns for `SCHEMA.TABLE.COLUMN` to capture although a hidden column has the same name."),
     ];
     for (kind, names) in lists {
         let include = text(&format!("{kind}.include.list"), &format!("Patterns for {names} to capture."));

@@ -6,9 +6,10 @@ use std::sync::{Mutex, PoisonError};
 use aws_lc_rs::digest;
 use connect_api::{Config, ConfigError, Error, Pattern, Result, Schema, Type, Value, Warnings};
 use connector_support::hex::hex;
+use connector_support::inexact;
 
 use super::column_ids::ColumnIds;
-use super::keys::has_short_name;
+use super::keys::{EXPOSED, has_short_name};
 use crate::incremental::repairs_itself;
 
 const MAX_MASK_CHARS: usize = 1 << 20;
@@ -33,6 +34,26 @@ pub(crate) fn is_work_table(schema: &str, table: &str) -> bool {
         }
         _ => false,
     }
+}
+
+/// The names of which a table's name may be derived: each shorter run of its words, the longest first.
+fn original_names(schema: &str, table: &str) -> Vec<String> {
+    let words = Vec::from_iter(table.split('_'));
+    let runs = (1..words.len()).rev().flat_map(|count| words.windows(count));
+    runs.map(|run| format!("{schema}.{}", run.join("_"))).collect()
+}
+
+/// Reports a table that lacks a column of `message.key.columns`. `configured` has the positions of those that it has,
+/// and `own` those of its own key.
+pub(crate) fn report_incomplete_key(table: &str, configured: &[usize], own: &[usize], config: &Config) -> Result<()> {
+    let subject = format!("{table} (key)");
+    let message = "the table lacks a column of `message.key.columns`, so rows may share a key";
+    // Without any of the columns, the records have the table's own key.
+    if configured.is_empty() || !own.is_empty() && own.iter().all(|index| configured.contains(index)) {
+        config.warnings().warn(&subject, message);
+        return Ok(());
+    }
+    inexact::report(config, &subject, message)
 }
 
 /// Patterns that match whole names and ignore case.
@@ -128,6 +149,12 @@ pub(crate) struct Selection {
     masks: Vec<(Patterns, Mask)>,
     /// The first excluded or masked column of a captured table with each name, by that name in lower case.
     hidden: Mutex<BTreeMap<String, String>>,
+    /// The column names of each captured table that has an excluded or masked column.
+    originals: Mutex<BTreeMap<String, Vec<String>>>,
+    /// The columns that the user has declared to be no copies of hidden ones.
+    exposed: Patterns,
+    /// Whether a mask for all columns of a table hides those that are no strings too. Debezium publishes them.
+    hides_any_type: bool,
     /// The work tables that have been logged.
     skipped: Mutex<BTreeSet<String>>,
 }
@@ -143,6 +170,9 @@ impl Selection {
         }
         Ok(Selection {
             hidden: Mutex::default(),
+            originals: Mutex::default(),
+            exposed: Patterns::of(config, EXPOSED)?,
+            hides_any_type: has_short_name(config),
             skipped: Mutex::default(),
             schemas: Filter::new(config, namespace)?,
             // PostGIS installs this table in the user's schema.
@@ -218,20 +248,20 @@ impl Selection {
         Ok(self.columns.exclude.matches(column)? || self.mask(column)?.is_some())
     }
 
-    /// Whether a pattern excludes or masks a column. A mask whose pattern matches every column of the table hides only
-    /// the string columns.
+    /// Whether a pattern excludes or masks a column. Under Debezium's class names, a mask whose pattern matches every
+    /// column of the table hides only the string columns.
     fn hides(&self, name: &str, is_string: bool) -> Result<bool> {
         let is_masked =
             |name: &str| Ok::<_, Error>(self.mask(name)?.is_some_and(|mask| !matches!(mask, Mask::Truncate(_))));
         let table = name.rsplit_once('.').map_or(name, |(table, _)| table);
         // `?` stands for an arbitrary column. A mask that matches it is one for any column of the table.
         Ok(self.columns.exclude.matches(name)?
-            || (is_masked(name)? && (is_string || !is_masked(&format!("{table}.?"))?)))
+            || (is_masked(name)? && (is_string || self.hides_any_type || !is_masked(&format!("{table}.?"))?)))
     }
 
     /// Whether rows may have the column `own`, whose [rule](Selection::rule_name) has a mask for strings only.
     /// `own` is the column's `SCHEMA.TABLE.COLUMN`, and `rule` the name by which the lists and masks apply to it. A
-    /// masked column that is no string gets a warning. It is left out, unless the mask is one for any column.
+    /// masked column that is no string gets a warning. It is left out if the mask [hides](Selection::hides) it.
     pub(crate) fn admits(&self, own: &str, rule: &str, schema: &Schema, warnings: &Warnings) -> Result<bool> {
         if schema.kind == Type::String || self.mask(rule)?.is_none_or(|mask| matches!(mask, Mask::Truncate(_))) {
             return Ok(true);
@@ -339,10 +369,7 @@ impl Selection {
             return Ok(name);
         }
 
-        // Each shorter run of words in the table's name may be the name of its original, the longest first.
-        let words = Vec::from_iter(table.split('_'));
-        let originals = (1..words.len()).rev().flat_map(|count| words.windows(count));
-        let mut names = originals.map(|original| format!("{schema}.{}.{column}", original.join("_")));
+        let mut names = original_names(schema, table).into_iter().map(|original| format!("{original}.{column}"));
         // If an include list has this very table or column, a hidden column of the same name in an unrelated table is
         // no reason for a warning.
         let is_named = self.tables.names_exactly(&id) || self.columns.names_exactly(&own);
@@ -354,7 +381,9 @@ impl Selection {
             }
             found => found,
         };
-        if let Some(name) = hidden {
+        if let Some(name) = hidden
+            && !self.exposed.matches(&own)?
+        {
             let message = format_args!(
                 "this column is captured as it is, although {name} is excluded or masked; if it has the same data, add it \
                  to the same key"
@@ -362,6 +391,62 @@ impl Selection {
             warnings.warn(&format!("{own} (exposed)"), message);
         }
         Ok(own)
+    }
+
+    /// Whether the lists leave out a column of this table, or of one of its `ancestors`.
+    pub(crate) fn excludes(&self, schema: &str, table: &str, ancestors: &[String], column: &str) -> Result<bool> {
+        let inherited = self.inherited_rule(ancestors, column, None);
+        Ok(!self.columns.allows(&format!("{schema}.{table}.{column}"))?
+            || inherited.is_some_and(|name| self.columns.allows(&name) == Ok(false)))
+    }
+
+    /// Remembers the `SCHEMA.TABLE.COLUMN`s of a captured table if one is hidden, so that its copies are recognized.
+    pub(super) fn note_table(&self, table: &str, columns: &[String]) -> Result<()> {
+        let is_string = true;
+        if columns.iter().try_fold(false, |found, column| Ok::<_, Error>(found || self.hides(column, is_string)?))? {
+            let names = columns.iter().map(|column| column[table.len() + 1..].to_owned()).collect();
+            self.originals.lock().unwrap_or_else(PoisonError::into_inner).insert(table.to_owned(), names);
+        }
+        Ok(())
+    }
+
+    /// Under the short names, fails if a table looks like a copy of another and would publish a column that is hidden
+    /// there. A copy has the original's name within its own, or all its columns. `names` has each
+    /// `SCHEMA.TABLE.COLUMN` of the table, and `rules` its [rule](Selection::rule_name).
+    pub(crate) fn check_copy(
+        &self,
+        schema: &str,
+        table: &str,
+        names: &[String],
+        rules: &[String],
+        config: &Config,
+    ) -> Result<()> {
+        if !has_short_name(config) || !self.has_rules() {
+            return Ok(());
+        }
+        let columns = Vec::from_iter(names.iter().map(|name| &name[schema.len() + table.len() + 2..]));
+        let mut originals = original_names(schema, table);
+        for (original, its_columns) in self.originals.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            if its_columns.iter().all(|column| columns.contains(&column.as_str())) {
+                originals.push(original.clone());
+            }
+        }
+
+        let is_string = true;
+        for ((own, rule), column) in names.iter().zip(rules).zip(columns) {
+            if !self.columns.allows(rule)? || self.has_rule(rule)? || self.exposed.matches(own)? {
+                continue;
+            }
+            for hidden in originals.iter().map(|original| format!("{original}.{column}")) {
+                if self.hides(&hidden, is_string)? {
+                    return Err(Error::fatal(format!(
+                        "{own} may be a copy of {hidden}, which is excluded or masked; exclude or mask it too, leave \
+                         its table out, or add it to `{EXPOSED}` to publish it"
+                    )));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The first mask of the column in the order of the keys, so a mask takes precedence over a truncation.

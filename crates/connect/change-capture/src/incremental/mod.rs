@@ -28,7 +28,7 @@ use crate::debezium::keys::{has_short_name, unset_under_short_names};
 pub(crate) use queue::{GONE, Job, OFFSET_KEY, Progress, Queue};
 pub use queue::{replaced_topics, snapshot_outcome};
 pub(crate) use repairs::{Cause, Effect, Gap, KEY_DEFAULT, Repairs, check_size};
-pub(crate) use routes::{Declarations, KeyedBy};
+pub(crate) use routes::{Declarations, KeyedBy, check_outbox};
 pub(crate) use signal::{Action, Signal};
 pub(crate) use window::Window;
 pub(crate) use written::written_tables;
@@ -42,6 +42,7 @@ pub(crate) const SIGNAL_TABLE: &str = "signal.data.collection";
 pub(crate) const DELAY_DETAIL: &str = "incremental_snapshot_delay";
 pub(crate) const AUTO_REPAIR: &str = "auto.repair";
 const MAX_BYTES: &str = "auto.repair.max.bytes";
+const DEFAULT_MAX_BYTES: u64 = 10 << 30;
 const CHANNELS: &str = "signal.enabled.channels";
 
 /// The connector's configuration keys for incremental snapshots, and for the signals (commands from the user) that
@@ -59,10 +60,16 @@ pub(crate) fn keys() -> Vec<Key> {
             )
             .default("false"),
         ),
-        // The default is 10 GiB. A condition is a problem that is reported to the operator.
-        Key::new(MAX_BYTES, KeyType::Long, "A larger table gets a condition, and a user decides about the read.")
-            .default("10737418240")
+        // A condition is a problem that is reported to the operator.
+        unset_under_short_names(
+            Key::new(
+                MAX_BYTES,
+                KeyType::Long,
+                "A larger table gets a condition, and a user decides about the read. It is unset under the short name.",
+            )
+            .default(&DEFAULT_MAX_BYTES.to_string())
             .within(0..=i64::MAX),
+        ),
         text(SIGNAL_TABLE, "A table whose inserted rows are signals. Its columns are id, type and data."),
         Key::new(CHANNELS, KeyType::List, "Where signals come from: `source`, `kafka` or both.").default("source"),
         text("signal.kafka.topic", "A topic with one partition. The default is `topic.prefix` plus `-signal`."),

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::queue::{Job, MAX_DUE_TABLES, Queue, shorten};
 use super::routes::{Route, Routes, route};
-use super::{AUTO_REPAIR, MAX_BYTES, repairs_itself};
+use super::{AUTO_REPAIR, DEFAULT_MAX_BYTES, MAX_BYTES, repairs_itself};
 use crate::debezium::keys::has_short_name;
 use crate::debezium::selection::Selection;
 
@@ -368,7 +368,10 @@ fn find_obstacle(routes: &Routes<'_>, selection: &Selection, table: &str) -> Res
 /// Fails if a table is too large for a read that no user has requested.
 pub(crate) fn check_size(config: &Config, job: &Job, bytes: u64) -> Result<()> {
     // Only the jobs of `auto.repair` have a cause.
-    if job.cause.as_ref().is_some_and(|cause| !cause.is_snapshot) && bytes > config.count(MAX_BYTES) as u64 {
+    let Some(cause) = job.cause.as_ref().filter(|cause| !cause.is_snapshot) else { return Ok(()) };
+    // Without a configured limit, a large table is spared only the reads that are a precaution.
+    let limit = config.get(MAX_BYTES).map(|_| config.count(MAX_BYTES) as u64);
+    if limit.or((cause.effect == Effect::Rewritten).then_some(DEFAULT_MAX_BYTES)).is_some_and(|limit| bytes > limit) {
         return Err(Error::data(format!("its {bytes} bytes exceed `{MAX_BYTES}`")));
     }
     Ok(())
@@ -467,6 +470,21 @@ mod tests {
         connector.queue = Queue::read(&[stored].into_iter().collect()).unwrap();
         assert!(connector.repairs.release(&mut connector.queue, LARGE_VALUE_DELAY_MS));
         assert_eq!(connector.run(10).await, ["s.a"]);
+    }
+
+    #[test]
+    fn short_names_read_a_large_table_if_its_copies_differ() {
+        for (key, effect, is_read) in [
+            (("connector.class", "postgres"), Effect::Differs, true),
+            (("connector.class", "mysql"), Effect::Followed, true),
+            (("connector.class", "postgres"), Effect::Rewritten, false),
+            (("connector.class", "io.debezium.connector.mysql.MySqlConnector"), Effect::Differs, false),
+            ((MAX_BYTES, "1000"), Effect::Differs, false),
+        ] {
+            let config = Connector::new(&[("connector.class", "postgres"), key]).config;
+            let job = Job { cause: Some(Cause::new(effect, "s.a", "DDL", "changed")), ..Job::default() };
+            assert_eq!(check_size(&config, &job, DEFAULT_MAX_BYTES + 1).is_ok(), is_read, "{key:?} {effect:?}");
+        }
     }
 
     #[test]

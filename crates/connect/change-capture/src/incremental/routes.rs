@@ -4,7 +4,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use connect_api::{Config, Pattern, Result, TableKey, TaskHost};
+use connect_api::{Config, Error, Pattern, Result, Schema, TableKey, TaskHost};
 
 use crate::debezium::keys::{has_short_name, snapshot_query};
 use crate::debezium::selection::Selection;
@@ -59,7 +59,10 @@ fn follow<'a>(config: &'a Config, table: &str) -> (Route, Vec<&'a str>) {
         match (class, applies(config, alias, topic.as_deref())) {
             (_, Some(false)) => continue,
             // `EventRouter` is Debezium's transform for outbox tables.
-            ("EventRouter", _) => return (Route::Outbox, applied),
+            ("EventRouter", _) => {
+                applied.push(alias);
+                return (Route::Outbox, applied);
+            }
             ("RegexRouter", Some(true)) => {
                 // A topic that the pattern does not match keeps its name. An invalid pattern makes the route unknown.
                 let rename = |old: String| {
@@ -76,6 +79,25 @@ fn follow<'a>(config: &'a Config, table: &str) -> (Route, Vec<&'a str>) {
         applied.push(alias);
     }
     (topic.map_or(Route::Unknown, Route::Topic), applied)
+}
+
+/// Under the short names, fails if the events of an outbox would take their time from a column whose zone is unknown.
+/// `row` is the schema of the table's rows.
+pub(crate) fn check_outbox(config: &Config, table: &str, row: &Schema) -> Result<()> {
+    let (Route::Outbox, transforms) = follow(config, table) else { return Ok(()) };
+    let Some(router) = transforms.last().filter(|_| has_short_name(config)) else { return Ok(()) };
+    let key = format!("transforms.{router}.table.field.event.timestamp");
+    let column = config.text(&key).trim();
+    let field = row.fields().iter().find(|field| *field.name == *column);
+    let kind = field.and_then(|field| field.schema.name.as_deref()).unwrap_or_default();
+    let is_local = kind.ends_with("Timestamp") && !kind.ends_with("ZonedTimestamp");
+    if is_local && config.get(&format!("{key}.timezone")).is_none() {
+        return Err(Error::fatal(format!(
+            "{table}.{column} has no time zone, so the times of its events are unknown; set `{key}.timezone` to the \
+             zone that the application writes, such as UTC"
+        )));
+    }
+    Ok(())
 }
 
 /// A class's simple name, and the `Key` or `Value` that follows its `$`.

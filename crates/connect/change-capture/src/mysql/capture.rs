@@ -163,6 +163,7 @@ impl Capture {
         // Debezium.
         let is_takeover = stored.as_ref().is_some_and(|stored| stored.position.file_id.is_none());
         let tables = Box::pin(self.check(is_takeover)).await?;
+        Box::pin(coverage::report_hidden(&mut self.catalog, &settings, &self.unmatched, previous.is_none())).await?;
         if previous.is_none() {
             self.unmatched.reject_misspelt_columns(&settings.config)?;
         }
@@ -298,11 +299,9 @@ impl Capture {
             settings.config.warnings().warn(incremental::SIGNAL_TABLE, super::signals::missing_table(name));
         }
 
-        // Warn of patterns that select nothing, remember the excluded and masked columns, and report the tables that
-        // the user's privileges hide.
+        // Warn of patterns that select nothing, and remember the excluded and masked columns.
         self.unmatched = Unmatched::find(&settings.config, "database", &names)?;
         note_hidden(&settings.selection, &names)?;
-        coverage::report_hidden(&mut self.catalog, &settings, &self.unmatched).await?;
         Ok(tables.into_iter().zip(names).collect())
     }
 

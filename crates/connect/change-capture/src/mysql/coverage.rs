@@ -1,6 +1,7 @@
 //! Reports tables whose existing rows no snapshot has read. `information_schema` hides those that the user may not read.
 
 use connect_api::{Result, SourceOffset};
+use connector_support::inexact;
 
 use super::capture::Capture;
 use super::catalog::{Catalog, Name};
@@ -39,10 +40,22 @@ pub(super) async fn report_added(
 }
 
 /// Reports what the user's privileges hide: the tables that a pattern names, and the databases in which a pattern can
-/// select hidden ones. `unmatched` has the patterns that select no visible table.
-pub(super) async fn report_hidden(catalog: &mut Catalog, settings: &Settings, unmatched: &Unmatched) -> Result<()> {
+/// select hidden ones. `unmatched` has the patterns that select no visible table. `is_new` means that the
+/// connector has no offset.
+pub(super) async fn report_hidden(
+    catalog: &mut Catalog,
+    settings: &Settings,
+    unmatched: &Unmatched,
+    is_new: bool,
+) -> Result<()> {
+    // Before the first snapshot, a GRANT is the whole remedy. Later, a stored difference must ask for a read.
+    let stops = is_new && settings.takes_snapshot() && inexact::stops(&settings.config);
     for name in unmatched.tables().filter_map(plain_name) {
         if settings.captures(&name)? && is_denied(&mut catalog.wire, &name).await? {
+            if stops && settings.selection.snapshots(&name.to_string())? {
+                let message = format_args!("the user may not read the table; {}", grant(&name));
+                return Err(inexact::failure(&name, message));
+            }
             report_unreadable(settings, &name)?;
         }
     }
@@ -59,6 +72,9 @@ pub(super) async fn report_hidden(catalog: &mut Catalog, settings: &Settings, un
         if settings.may_list_tables_of(&database.database) && is_denied(&mut catalog.wire, &probe).await? {
             let message = "the user may read only some tables of this database, and a snapshot does not see the others; \
                 grant SELECT on the database, or name the tables in `table.include.list`";
+            if stops {
+                return Err(inexact::failure(&database.database, message));
+            }
             settings.warn(&database.database, "privilege", message);
         }
     }
@@ -69,7 +85,7 @@ pub(super) async fn report_hidden(catalog: &mut Catalog, settings: &Settings, un
 /// events lack rows, which is stored as a difference. Otherwise it is a warning.
 pub(super) fn report_unreadable(settings: &Settings, name: &Name) -> Result<()> {
     let id = name.to_string();
-    let remedy = format!("run GRANT SELECT ON {} TO the connector's user", name.sql());
+    let remedy = grant(name);
     if settings.takes_snapshot() && settings.captures(name)? && settings.selection.snapshots(&id)? {
         let message =
             format_args!("the user may not read the table, so copies can lack its rows; {remedy}, and take a snapshot");
@@ -80,6 +96,10 @@ pub(super) fn report_unreadable(settings: &Settings, name: &Name) -> Result<()> 
         settings.warn(name, "privilege", format_args!("snapshots and defaults need the whole table; {remedy}"));
     }
     Ok(())
+}
+
+fn grant(name: &Name) -> String {
+    format!("run GRANT SELECT ON {} TO the connector's user", name.sql())
 }
 
 /// The table of a pattern that can match only one.

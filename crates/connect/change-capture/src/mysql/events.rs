@@ -172,9 +172,10 @@ impl Events {
     ) {
         let database = name.database.as_str();
         let table = Some(name.table.as_str()).filter(|table| !table.is_empty());
-        let changes = Value::Array(Vec::from_iter(
-            table.map(|_| schema_changes::entry(&self.table_change, action, name, definition)),
-        ));
+        let changes =
+            Value::Array(Vec::from_iter(table.map(|_| {
+                schema_changes::entry(&self.table_change, action, name, definition, &self.envelopes.no_list)
+            })));
         let source = self.source(source, database.into(), table.into());
         // The null is `schemaName`, because MySQL has no schemas within a database.
         let value = vec![source, Value::Int64(now_us() / 1000), database.into(), Value::Null, ddl.into(), changes];

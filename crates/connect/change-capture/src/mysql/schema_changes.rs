@@ -97,7 +97,13 @@ pub(super) async fn definition_after(
 
 /// An entry of `tableChanges`, which has this [`schema`]. Its `table` is null without a `definition`.
 /// `data` builds a struct from its schema and the values of its fields.
-pub(super) fn entry(schema: &Schema, action: &str, name: &Name, definition: Option<&Definition>) -> Value {
+pub(super) fn entry(
+    schema: &Schema,
+    action: &str,
+    name: &Name,
+    definition: Option<&Definition>,
+    no_list: &Value,
+) -> Value {
     let table = definition.and_then(|Definition { columns, key, collation, .. }| {
         // These are the schemas of the entry's `table`, and of an item in that table's `columns`.
         let table = &schema.fields().last()?.schema;
@@ -106,7 +112,7 @@ pub(super) fn entry(schema: &Schema, action: &str, name: &Name, definition: Opti
         let columns = columns
             .iter()
             .zip(1..)
-            .map(|(definition, position)| data(item, column(definition, position)).value)
+            .map(|(definition, position)| data(item, column(definition, position, no_list)).value)
             .collect();
         // The null is the table's comment.
         Some(data(table, vec![charset(collation), Value::Array(key), Value::Array(columns), Value::Null]).value)
@@ -121,7 +127,7 @@ fn charset(collation: &str) -> Value {
 
 /// The values of a column's struct, in the order of `Column` in `schema`. `position` counts from 1. The nulls are
 /// `nativeType` and `comment`. The type's name is also its `typeExpression`, and `generated` repeats `autoIncremented`.
-fn column(column: &Column, position: i32) -> Vec<Value> {
+fn column(column: &Column, position: i32, no_list: &Value) -> Vec<Value> {
     let SourceType { name, length, scale } = SourceType::of(column);
     let name = Value::from(name);
     let base = column.declared.split('(').next().unwrap_or_default();
@@ -143,7 +149,7 @@ fn column(column: &Column, position: i32) -> Vec<Value> {
         column.is_auto_increment.into(),
         Value::Null,
         column.default.as_deref().map(|text| text.trim_matches(|character| is_bit && "b'".contains(character))).into(),
-        if column.labels.is_empty() { Value::Null } else { Value::Array(labels.collect()) },
+        if column.labels.is_empty() { no_list.clone() } else { Value::Array(labels.collect()) },
     ]
 }
 

@@ -13,8 +13,9 @@ use super::source_type::SourceType;
 use super::types::Codec;
 use crate::debezium::column_ids::ColumnIds;
 use crate::debezium::envelopes::{Envelopes, field_name, row_schema, schema_name};
-use crate::debezium::selection::Mask;
+use crate::debezium::selection::{Mask, report_incomplete_key};
 use crate::debezium::topics::topic;
+use crate::incremental::check_outbox;
 
 const UNFIT: &str = "does not fit its schema, as with a zero date, or text that is invalid in its character set; \
     correct the row, change the type's handling mode, or exclude the column";
@@ -86,6 +87,7 @@ impl Table {
             )
         };
         let rules = columns.iter().map(rule).collect::<Result<Vec<_>>>()?;
+        selection.check_copy(&definition.name.database, &definition.name.table, &names, &rules, config)?;
 
         // Builds the fields of the key or the row from the columns at `indexes`. Keys are never masked.
         let fields = |indexes: &[usize], is_key: bool| -> Result<Fields> {
@@ -145,10 +147,11 @@ impl Table {
         // `configured` has the columns of `message.key.columns`, which replace the table's own key.
         let (configured, is_complete) = selection.key_columns(&id, &names)?;
         if !is_complete {
-            settings.warn(&id, "key", "the table lacks a column of `message.key.columns`, so rows may share a key");
+            report_incomplete_key(&id, &configured, &definition.key, config)?;
         }
         let key = fields(if configured.is_empty() { &definition.key } else { &configured }, true)?;
         let row = fields(&captured, false)?;
+        check_outbox(config, &id, &row.schema)?;
         // The table's own key can expose an excluded or masked column.
         for Conversion { index, codec, .. } in key.conversions.iter().filter(|_| configured.is_empty()) {
             selection.check_key(&names[*index], &rules[*index], &codec.schema, config)?;

@@ -246,6 +246,9 @@ impl Capture {
     async fn start_new(&mut self, gap: Option<Gap>) -> Result<()> {
         // The slot decodes with the catalog of its time, so the publication must be older than the slot.
         self.publish().await?;
+        if self.previous.is_none() {
+            publication::require_published(&self.catalog, &self.settings).await?;
+        }
         // Both `None`s mean that there is no earlier offset whose fingerprints or column ids still apply.
         self.start_watching(None).await?;
         self.report_loss().await?;

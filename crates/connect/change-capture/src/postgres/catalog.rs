@@ -1,6 +1,6 @@
 //! Reads tables, columns, keys and types from the system catalogs.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use connect_api::{Error, Result};
@@ -44,7 +44,8 @@ const UNIQUE_KEYS: &str = "
         array_agg(format_type(a.atttypid, a.atttypmod)
             || coalesce(' COLLATE ' || o.collnamespace::regnamespace || '.' || quote_ident(o.collname), '')
             ORDER BY k.n),
-        bool_and(a.attnotnull), i.indisreplident, i.indisprimary, bool_or(NOT i.indimmediate)
+        bool_and(a.attnotnull), i.indisreplident, i.indisprimary, bool_or(NOT i.indimmediate),
+        bool_or(to_jsonb(i) ->> 'indnullsnotdistinct' = 'true') IS TRUE
     FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
     CROSS JOIN unnest(i.indkey) WITH ORDINALITY k(attnum, n)
     JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = k.attnum
@@ -152,12 +153,14 @@ pub(super) struct Definition {
     pub columns: Vec<Column>,
     /// The positions of the key's columns.
     pub key: Vec<usize>,
-    /// Why two rows can have the same key, as a phrase for a message. A deferrable key is unique only at the commit.
-    pub key_flaw: Option<&'static str>,
+    /// Whether the key is unique only at the commit.
+    pub has_deferrable_key: bool,
+    /// Whether several rows can have a key with a null.
+    pub has_nullable_key: bool,
     /// Whether the replica identity has a column of `unpublished`.
     pub has_partial_key: bool,
-    /// The generated columns that `columns` lacks.
-    pub unpublished: Vec<String>,
+    /// The generated columns that `columns` lacks, each with its `attgenerated`.
+    pub unpublished: BTreeMap<String, String>,
 }
 
 /// The columns of a unique index.
@@ -171,6 +174,8 @@ pub(super) struct UniqueKey {
     pub is_replica_identity: bool,
     is_primary: bool,
     is_deferrable: bool,
+    /// `NULLS NOT DISTINCT`.
+    has_unique_nulls: bool,
 }
 
 /// A connection for catalog queries. Clones share the connection.
@@ -268,7 +273,7 @@ impl Catalog {
     /// A column that the user declares to be unique, if it exists.
     pub(super) async fn column_as_key(&self, table: u32, column: &str) -> Result<Option<UniqueKey>> {
         let sql =
-            "SELECT ARRAY[attname::text], ARRAY[format_type(atttypid, atttypmod)], attnotnull, false, false, false
+            "SELECT ARRAY[attname::text], ARRAY[format_type(atttypid, atttypmod)], attnotnull, false, false, false, false
             FROM pg_attribute WHERE attrelid = $1 AND attname::text = $2 AND attnum > 0";
         self.query(sql, &[&table, &column]).await?.first().map(unique_key).transpose()
     }
@@ -340,11 +345,11 @@ impl Catalog {
         }
 
         // The names that are left in `known` are not in the stream. Column 5 is empty unless the column is generated.
-        let mut unpublished = Vec::new();
+        let mut unpublished = BTreeMap::new();
         for row in rows {
-            let name: String = get(row, 0)?;
-            if known.contains_key(&name) && !get::<String>(row, 5)?.is_empty() {
-                unpublished.push(name);
+            let (name, kind): (String, String) = (get(row, 0)?, get(row, 5)?);
+            if known.contains_key(&name) && !kind.is_empty() {
+                unpublished.insert(name, kind);
             }
         }
 
@@ -371,12 +376,9 @@ impl Catalog {
             schema: relation.schema.clone(),
             name: relation.name.clone(),
             key: key_of(relation, keys.first()),
-            key_flaw: match keys.first() {
-                Some(key) if key.is_deferrable => Some("is deferrable"),
-                Some(key) if !key.is_total => Some("allows nulls"),
-                _ => None,
-            },
-            has_partial_key: identity.is_some_and(|key| key.columns.iter().any(|name| unpublished.contains(name))),
+            has_deferrable_key: keys.first().is_some_and(|key| key.is_deferrable),
+            has_nullable_key: keys.first().is_some_and(|key| !key.is_total && !key.has_unique_nulls),
+            has_partial_key: identity.is_some_and(|key| key.columns.iter().any(|name| unpublished.contains_key(name))),
             columns,
             unpublished,
         })
@@ -422,6 +424,7 @@ fn unique_key(row: &Row) -> Result<UniqueKey> {
         is_replica_identity: get(row, 3)?,
         is_primary: get(row, 4)?,
         is_deferrable: get(row, 5)?,
+        has_unique_nulls: get(row, 6)?,
     })
 }
 

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use connect_api::{Config, ConfigError, ConnectorContext, Key, KeyType};
+use connector_support::inexact;
 use connector_support::net::{ConfiguredFile, TlsFiles};
 
 use super::connection::{Endpoint, SSL_MODES, Tls};
@@ -31,6 +32,7 @@ pub(super) const UNSUPPORTED: keys::Unsupported = &[
     ("xmin.fetch.interval.ms", &["0"]),
 ];
 
+pub(super) const SHORT_NAME: &str = "postgres";
 pub(super) const VIA_ROOT: &str = "publish.via.partition.root";
 
 /// Keys of Debezium that change no record.
@@ -125,13 +127,20 @@ fn type_keys() -> Vec<Key> {
             "The type of dates, times and timestamps without a time zone.",
         ),
         choice("binary.handling.mode", &["bytes", "base64", "base64-url-safe", "hex"], "The type of bytea values."),
-        choice("interval.handling.mode", &["numeric", "string"], "Intervals as microseconds or in ISO 8601."),
+        // Microseconds cannot hold months and days.
+        choice("interval.handling.mode", &["numeric", "string"], "Intervals as microseconds or in ISO 8601.")
+            .default_under(SHORT_NAME, "string"),
         choice("hstore.handling.mode", &["json", "map"], "The type of hstore values."),
         number("money.fraction.digits", "2", 0..=18, "The scale of money values."),
-        flag("include.unknown.datatypes", "false", "Includes columns of other types, as the bytes of their text."),
+        keys::unset_under_short_names(flag(
+            "include.unknown.datatypes",
+            "false",
+            "Includes columns of other types, as the bytes of their text. Unset under the short name, they are strings.",
+        )),
         text("unavailable.value.placeholder", "Stands for a TOAST value that an update did not change.")
             .default("__debezium_unavailable_value"),
         keys::failure_key(),
+        inexact::key(&[SHORT_NAME]),
     ]
 }
 

@@ -134,14 +134,6 @@ impl Events {
         // `before` has nulls in the columns outside the replica identity.
         let before = table.old_row(old)?;
         if table.changes_key(old, new)? {
-            // `Cell::Unchanged` is a large (TOAST) value that the update did not change, and that the WAL therefore
-            // lacks. A sink takes it from its row with the old key. If the update is repeated, that key may belong to
-            // another row.
-            if !self.is_transactional && new.iter().any(|cell| matches!(cell, Cell::Unchanged)) {
-                let message = "a key update lacks a TOAST value, so a copy can get another row's value if a crash \
-                    repeats the update; set REPLICA IDENTITY FULL, or `exactly.once.source.support=enabled`";
-                table.warn("key update", message);
-            }
             let old_key = table.key(old)?;
             // The delete has the new key in a header, and the insert has the old key.
             let [new_key_header, old_key_header] = envelopes::key_headers(&old_key, &key);

@@ -20,8 +20,10 @@ pub mod connection;
 mod drift;
 mod events;
 mod fingerprint;
+mod generated;
 mod guard;
 mod incarnation;
+mod key_checks;
 mod liveness;
 mod offset;
 mod pgoutput;
@@ -61,7 +63,8 @@ pub struct PostgresConnector;
 #[async_trait]
 impl Connector for PostgresConnector {
     fn description(&self) -> Description {
-        Description::new(CLASS, &["postgres"], config::keys()).also_reads(&keys::other_keys(config::UNSUPPORTED))
+        Description::new(CLASS, &[config::SHORT_NAME], config::keys())
+            .also_reads(&keys::other_keys(config::UNSUPPORTED))
     }
 
     fn connector_type(&self) -> ConnectorType {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use connect_api::{ConfigError, Result};
+use connector_support::inexact;
 use tokio_postgres::error::SqlState;
 
 use super::catalog::{Catalog, Listed, get};
@@ -421,6 +422,29 @@ pub(super) async fn report(catalog: &Catalog, settings: &Settings, tables: &[Lis
         missing.insert(table.oid, problem);
     }
     Ok(missing)
+}
+
+/// Fails if the snapshot would start a copy that no change ever reaches. With `no_tables`, the user adds them later.
+pub(super) async fn require_published(catalog: &Catalog, settings: &Settings) -> Result<()> {
+    if !inexact::stops(&settings.config) || !settings.takes_snapshot() || settings.config.text(MODE) == "no_tables" {
+        return Ok(());
+    }
+    let publication = find(catalog, settings.publication()).await?.unwrap_or_default();
+    let mut missing = Vec::new();
+    for table in streamed(catalog, settings).await? {
+        // The partitions of a partitioned table can be published one by one.
+        if !table.is_partitioned && !publication.contains(&table) && settings.selection.snapshots(&table.id())? {
+            missing.push(table.id());
+        }
+    }
+    let Some(names) = names(missing) else { return Ok(()) };
+    let message = format_args!(
+        "the publication lacks these tables, so their changes would never arrive; leave them out with \
+         `table.include.list` or `table.exclude.list`, or run ALTER PUBLICATION {} ADD TABLE, or for an unlogged one \
+         ALTER TABLE … SET LOGGED",
+        identifier(settings.publication())
+    );
+    Err(inexact::failure(names, message))
 }
 
 /// Names those of `tables` whose changes the publication does not report under their own name.

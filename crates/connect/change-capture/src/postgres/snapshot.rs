@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use connect_api::{Error, Result};
+use connector_support::inexact;
 use serde_json::json;
 use tokio_postgres::error::SqlState;
 
@@ -13,6 +14,7 @@ use super::capture::Capture;
 use super::catalog::{Listed, UniqueKey};
 use super::connection::identifier;
 use super::events::{Source, now_us, set_marker};
+use super::generated;
 use super::offset::{Cursor, Lsn, Offset, Progress};
 use super::pgoutput::{Cell, copy_row};
 use super::publication::{self, Subset};
@@ -297,15 +299,17 @@ impl Scan {
         query: Option<&str>,
     ) -> Result<Scan> {
         let definition = capture.catalog.current(listed, subset.columns.as_deref(), omitted).await?;
+        generated::check(capture, &definition).await?;
         // Column ids let consumers follow renamed columns.
         let ids = capture.columns.identify_current(&capture.catalog, &definition).await?;
         let mut table = capture.table(definition)?;
         table.set_ids(&ids);
         if capture.catalog.value(&format!("SELECT row_security_active({}::oid)", listed.oid)).await? {
-            table.copy_differs(
-                "row security",
-                "row-level security may hide rows from the snapshot; give the user BYPASSRLS",
-            );
+            let message = "row-level security may hide rows from the snapshot; give the user BYPASSRLS";
+            if inexact::stops(&capture.settings.config) {
+                return Err(inexact::failure(&table.id, message));
+            }
+            table.copy_differs("row security", message);
         }
 
         let columns = &table.definition.columns;

@@ -22,6 +22,7 @@ use super::capture::Capture;
 use super::catalog::Definition;
 use super::column_ids::{self, Identified};
 use super::events::{Source, now_us};
+use super::key_checks::KeyChecks;
 use super::liveness::Silence;
 use super::offset::{Lsn, Offset, Partial};
 use super::pgoutput::{Cell, Change, Event, Relation};
@@ -29,7 +30,7 @@ use super::replication::{Feed, Item};
 use super::table::Table;
 use super::types::SqlType;
 use super::visibility::{self, Streamed};
-use super::{signals, slot};
+use super::{generated, signals, slot};
 use crate::debezium::envelopes::{SKIPPED_TRUNCATE, TRUNCATED};
 use crate::incremental::{Cause, Effect};
 
@@ -39,6 +40,9 @@ const LINGER: Duration = Duration::from_millis(2);
 const IDLE_OFFSET_INTERVAL: Duration = Duration::from_millis(500);
 /// The most tables to remember. The server does not report dropped tables, so a reconnect clears them.
 const MAX_TABLES: usize = 200_000;
+
+const REPEATED_MOVE: &str = "a key update lacks a TOAST value, so a copy can get another row's value if a crash repeats \
+    the update; set REPLICA IDENTITY FULL, or `exactly.once.source.support=enabled`";
 
 /// The part of the stream before a snapshot.
 pub(super) struct Backlog {
@@ -60,6 +64,7 @@ pub(super) struct Stream<'a> {
     /// The OID of the signal table, once the server has described it.
     signal_table: Option<u32>,
     backfill: Backfill,
+    key_checks: KeyChecks,
     source: Source,
     last_commit: Option<Lsn>,
     /// Where the commit record of the open transaction starts.
@@ -81,6 +86,7 @@ impl<'a> Stream<'a> {
     ) -> Result<Stream<'a>> {
         Ok(Stream {
             backfill: Backfill::new(Streamed::new(&capture.catalog).await?),
+            key_checks: KeyChecks::default(),
             signal_table: None,
             capture,
             processed: offset.partial,
@@ -295,6 +301,7 @@ impl<'a> Stream<'a> {
         self.source.locate(self.last_commit, lsn);
         self.current = Some(Partial { xid, lsn, count: 0, kind: "BEGIN" });
         self.processed = self.processed.filter(|processed| processed.xid == xid);
+        self.key_checks.begin(self.processed.is_some());
         let repeated = self.processed.map(|_| self.capture.events.records.len());
         self.capture.events.begin(&self.source);
         self.discard(repeated);
@@ -392,7 +399,11 @@ impl<'a> Stream<'a> {
         // The server repeats the message after each ANALYZE, for example. The old schemas are cached downstream.
         let mut table = match self.tables.remove(&relation.oid).flatten() {
             Some((_, table)) if table.definition == definition => table,
-            _ => self.capture.table(definition)?,
+            _ => {
+                generated::check(self.capture, &definition).await?;
+                self.key_checks.forget(relation.oid);
+                self.capture.table(definition)?
+            }
         };
         table.set_ids(&identified.ids);
         self.tables.insert(relation.oid, Some((relation, table)));
@@ -461,6 +472,13 @@ impl<'a> Stream<'a> {
             _ => false,
         };
 
+        if !table.has_old_key && !change.is_insert {
+            self.key_checks.check_identity(self.capture, table).await?;
+        }
+        if table.definition.has_deferrable_key && self.capture.repairs.is_automatic() {
+            self.key_checks.check_deferrable(self.capture, table, change)?;
+        }
+
         // An earlier run may have written the changes before `repeats_until`. Without exactly-once delivery, a table
         // without a key then has rows twice, so it needs a new read unless one is already announced.
         let may_repeat = Some(self.commit) < self.capture.repeats_until && !self.capture.events.is_transactional;
@@ -472,13 +490,26 @@ impl<'a> Stream<'a> {
         let has_read = self.backfill.has_read(change.table);
         self.source.part = self.capture.queue().part_of(&table.id).map(|part| if has_read { Part::Due } else { part });
 
-        let is_keyless = !table.is_keyed() || new.is_none() && old.is_some_and(|old| !table.has_key(old));
+        // Without the old key, an update may have changed the key unnoticed.
+        let is_keyless =
+            !table.is_keyed() || !table.has_old_key || new.is_none() && old.is_some_and(|old| !table.has_key(old));
         if is_keyless && !change.is_insert && !has_read {
             self.capture.report_keyless_change(&table.id);
         }
         let is_omitted = |(index, cell): (usize, &Cell)| *cell == Cell::Unchanged && table.uses(index);
         if new.is_some_and(|cells| cells.iter().enumerate().any(is_omitted)) {
             self.capture.report_omitted_value(&table.id);
+            // A sink takes that value from its row with the old key, which may be another row if the update is repeated.
+            if let Some((old, new)) = old.zip(new)
+                && !self.capture.events.is_transactional
+                && table.changes_key(old, new)?
+            {
+                if may_repeat {
+                    self.capture.report(&table.id, Cause::new(Effect::Unsure, &table.id, "key update", REPEATED_MOVE));
+                } else if !self.capture.repairs.is_automatic() {
+                    table.warn("key update", REPEATED_MOVE);
+                }
+            }
         }
 
         let events = &mut self.capture.events;

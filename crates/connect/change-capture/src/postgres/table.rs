@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use connect_api::{Data, Error, Field, Header, Result, Schema, Struct, Text, Type, Value};
+use connector_support::inexact;
 
 use super::catalog::{Column, Definition};
 use super::config::Settings;
@@ -13,15 +14,18 @@ use super::publication::PARTIAL_KEY;
 use super::types::{self, Codec, SqlType};
 use crate::debezium::column_ids::ColumnIds;
 use crate::debezium::envelopes::{Envelopes, field_name, has_optional_defaults, row_schema, schema_name, text_header};
-use crate::debezium::selection::Mask;
+use crate::debezium::selection::{Mask, report_incomplete_key};
 use crate::debezium::topics::topic;
+use crate::incremental::{check_outbox, repairs_itself};
 
 const UNFIT: &str = "does not fit its schema, as with NaN in a decimal or an array of several dimensions; change the \
     type's handling mode, or exclude the column";
 const UNAVAILABLE: &str = "is an unchanged TOAST value, and its type has no placeholder; set REPLICA IDENTITY FULL on \
     the table, or exclude the column";
 const MISSING: &str = "is null although its column is required; correct the row or the snapshot's query";
-const NO_OLD_KEY: &str = "the replica identity lacks a column of the key, so deletes have no key and key updates delete \
+const NULL_KEY: &str = "a row has a null in its key, so it can share that key with other rows, and copies would keep \
+    only one; give the table a primary key, or name columns that identify a row in `message.key.columns`";
+pub(super) const NO_OLD_KEY: &str = "the replica identity lacks a column of the key, so deletes have no key and key updates delete \
     nothing; set REPLICA IDENTITY FULL, or name the identity's columns in `message.key.columns`";
 const VARBIT_KEY: &str = "the rows lack a `varbit(n)` column of the key, so sinks other than the SQL sink take it for \
     `bit(n)` and pad it with zeros; include the column, or create it as `varbit` in the copy";
@@ -67,7 +71,9 @@ pub(super) struct Table {
     /// The header of its events, if the key has a `varbit(n)` column.
     pub varbit_header: Option<Header>,
     /// Whether old rows contain all columns of the key.
-    has_old_key: bool,
+    pub has_old_key: bool,
+    /// Whether a new row with a null in its key fails the task.
+    rejects_null_key: bool,
     key: Option<Fields>,
     row: Fields,
     /// Whether a value that does not fit its schema fails the task.
@@ -103,6 +109,7 @@ impl Table {
             selection.rule_name(schema, name, ancestors, &column.name, ids, config.warnings())
         };
         let rules = definition.columns.iter().map(rule).collect::<Result<Vec<_>>>()?;
+        selection.check_copy(&definition.schema, &definition.name, &names, &rules, config)?;
         // The row has the columns that the lists allow and whose types have a mapping. Masks apply only to strings, so
         // `admits` may leave out a masked column of another type.
         for (index, rule) in rules.iter().enumerate() {
@@ -122,14 +129,7 @@ impl Table {
         }
         let is_optional = true;
         let row = Fields::new(schema_name("Value"), is_optional, row)?;
-
-        for name in definition.unpublished.iter().map(|column| format!("{id}.{column}")) {
-            if selection.columns.allows(&name)? {
-                let message = "records lack this generated column, because it is not streamed. PostgreSQL 18 streams \
-                    stored ones with publish_generated_columns = stored; otherwise, compute it in the copy";
-                settings.warn(&name, "left out", message);
-            }
-        }
+        check_outbox(config, &id, &row.schema)?;
 
         let configured = configured_key(&id, &definition, &names, settings)?;
         let key_columns = if configured.is_empty() { &definition.key } else { &configured };
@@ -159,7 +159,8 @@ impl Table {
 
         // The old row of an update or delete has only the columns of the table's replica identity.
         let has_old_key = key_columns.iter().all(|index| definition.columns[*index].is_identity);
-        if !has_old_key {
+        // A task that stops instead does so only at an update or a delete.
+        if !has_old_key && !inexact::stops(config) {
             settings.warn(&id, "identity", NO_OLD_KEY);
         }
 
@@ -169,6 +170,7 @@ impl Table {
             varbit_header,
             envelope: schemas.envelope(&row.schema).named(schema_name("Envelope")),
             has_old_key,
+            rejects_null_key: definition.has_nullable_key && configured.is_empty() && inexact::stops(config),
             settings: settings.clone(),
             key: (!key.is_empty()).then(|| Fields::new(schema_name("Key"), false, key)).transpose()?,
             row,
@@ -204,6 +206,11 @@ impl Table {
         self.key.is_some()
     }
 
+    pub(super) fn key_columns(&self) -> Vec<&str> {
+        let conversions = self.key.iter().flat_map(|key| &key.conversions);
+        conversions.map(|conversion| &*self.definition.columns[conversion.index].name).collect()
+    }
+
     /// The record's key, which is null for a table without one.
     pub(super) fn key(&self, cells: &[Cell]) -> Result<Data> {
         let Some(key) = &self.key else { return Ok(Data::NULL) };
@@ -218,6 +225,9 @@ impl Table {
     }
 
     pub(super) fn row(&self, cells: &[Cell]) -> Result<Value> {
+        if self.rejects_null_key && self.definition.key.iter().any(|index| cells.get(*index) == Some(&Cell::Null)) {
+            return Err(inexact::failure(&self.id, NULL_KEY));
+        }
         let is_old = false;
         self.convert(&self.row, cells, self.is_strict, is_old)
     }
@@ -277,7 +287,7 @@ impl Table {
             let value = match cells.get(conversion.index) {
                 Some(Cell::Text(text)) => match conversion.codec.decode(text, schema) {
                     Some(value) => {
-                        self.check(conversion, text, &value);
+                        self.check(conversion, text, &value, is_old)?;
                         value
                     }
                     None => self.report(conversion, UNFIT, is_strict).map(|()| Value::Null)?,
@@ -307,12 +317,23 @@ impl Table {
         Ok(Struct::new(fields.schema.clone(), values).into())
     }
 
-    /// Warns if a reader cannot restore `text` from its converted value.
-    /// Each column reports only its first loss.
-    fn check(&self, conversion: &Conversion, text: &str, value: &Value) {
+    /// Fails or warns if a reader cannot restore `text` from its converted value. Each column warns only of its first
+    /// loss.
+    fn check(&self, conversion: &Conversion, text: &str, value: &Value, is_old: bool) -> Result<()> {
         if conversion.checks_loss.load(Ordering::Relaxed)
             && let Some(loss) = conversion.codec.loss(text)
         {
+            if inexact::stops(&self.settings.config) && !conversion.codec.is_loss_requested(text) {
+                // No copy keeps an old row, and the update that corrects such a value must pass.
+                if is_old {
+                    return Ok(());
+                }
+                let subject = format_args!("{}.{}", self.id, conversion.field.name);
+                return Err(inexact::failure(
+                    subject,
+                    format_args!("a value would lose {loss}, or exclude the column"),
+                ));
+            }
             conversion.checks_loss.store(false, Ordering::Relaxed);
             self.report_value(conversion, "changed", format_args!("a value has lost {loss}"));
         }
@@ -328,6 +349,7 @@ impl Table {
             let message = "a value equals `unavailable.value.placeholder`, so sinks ignore it; choose another one";
             self.warn_of(conversion, "placeholder", message);
         }
+        Ok(())
     }
 
     /// Fails, or warns once for each column, because a value cannot be written as it is.
@@ -354,9 +376,13 @@ fn configured_key(id: &str, definition: &Definition, names: &[String], settings:
     if definition.has_partial_key && (configured.is_empty() || !is_complete) {
         return Err(Error::fatal(format!("{id}: {PARTIAL_KEY}. Then reset the offsets for a new snapshot")));
     }
+    // A read repairs what a deferrable key does to copies, and a task that stops does so at a null.
+    let flaw = (definition.has_deferrable_key && !repairs_itself(&settings.config))
+        .then_some("is deferrable")
+        .or((definition.has_nullable_key && !inexact::stops(&settings.config)).then_some("allows nulls"));
     if !is_complete {
-        settings.warn(id, "key", "the table lacks a column of `message.key.columns`, so rows may share a key");
-    } else if let Some(flaw) = definition.key_flaw.filter(|_| configured.is_empty()) {
+        report_incomplete_key(id, &configured, &definition.key, &settings.config)?;
+    } else if let Some(flaw) = flaw.filter(|_| configured.is_empty()) {
         let outcome = "so two rows can share it, and a copy then loses one; set `message.key.columns`";
         settings.warn(id, "key", format_args!("the key {flaw}, {outcome}"));
     }

@@ -14,6 +14,7 @@ use geometry::Shape;
 use numeric::Numeric;
 use temporal::Temporal;
 
+use crate::debezium::keys::has_short_name;
 use crate::debezium::values::{Binary, enum_schema, semantic, uuid};
 
 /// A column's type, with domains resolved to their base type.
@@ -35,7 +36,10 @@ pub(super) struct Modes {
     pub binary: Binary,
     is_interval_text: bool,
     is_hstore_map: bool,
-    includes_unknown: bool,
+    /// The codec for a type without a mapping, unless such columns are left out.
+    unknown: Option<(Codec, Schema)>,
+    /// Debezium converts a `timetz` to UTC.
+    keeps_time_offset: bool,
     money_digits: i32,
     /// The digits after the point in the server's `lc_monetary`.
     pub server_money_digits: i32,
@@ -46,17 +50,24 @@ pub(super) struct Modes {
 impl Modes {
     pub(super) fn new(config: &Config) -> Result<Modes, ConfigError> {
         const PLACEHOLDER: &str = "unavailable.value.placeholder";
+        const UNKNOWN: &str = "include.unknown.datatypes";
         let placeholder = match config.text(PLACEHOLDER).strip_prefix("hex:") {
             Some(digits) => unhex(digits).ok_or_else(|| ConfigError::new(PLACEHOLDER, "use pairs of hex digits"))?,
             None => config.text(PLACEHOLDER).into(),
         };
+        let binary = Binary::of(config);
+        let unknown = match config.get(UNKNOWN) {
+            Some(_) => config.flag(UNKNOWN).then(|| (Codec::Unknown(binary), binary.schema())),
+            None => Some((Codec::Text, Schema::of(Type::String))),
+        };
         Ok(Modes {
             decimal: config.text("decimal.handling.mode").to_owned(),
             time: config.text("time.precision.mode").to_owned(),
-            binary: Binary::of(config),
+            binary,
             is_interval_text: config.text("interval.handling.mode") == "string",
             is_hstore_map: config.text("hstore.handling.mode") == "map",
-            includes_unknown: config.flag("include.unknown.datatypes"),
+            unknown,
+            keeps_time_offset: has_short_name(config),
             money_digits: config.count("money.fraction.digits") as i32,
             // The task replaces `server_money_digits` by the server's own value.
             server_money_digits: 2,
@@ -92,7 +103,7 @@ pub(super) enum Codec {
 
 /// The codec and schema of a column, or `None` if records leave it out. `modifier` is `pg_attribute.atttypmod`.
 pub(super) fn map(sql: &SqlType, modifier: i32, modes: &Modes) -> Option<(Codec, Schema)> {
-    let unknown = || modes.includes_unknown.then(|| (Codec::Unknown(modes.binary), modes.binary.schema()));
+    let unknown = || modes.unknown.clone();
     match sql {
         SqlType::Named(name) => map_named(name, modifier, modes).or_else(unknown),
         SqlType::Enum(labels) => Some((Codec::Text, enum_schema(&labels.join(",")))),
@@ -220,6 +231,16 @@ impl Codec {
                 loss
             }
             _ => None,
+        }
+    }
+
+    /// Whether a handling mode has asked for the [loss](Codec::loss) of this value, as `double` does for decimals.
+    pub(super) fn is_loss_requested(&self, text: &str) -> bool {
+        match self {
+            Codec::Numeric(numeric) => numeric.is_double(),
+            Codec::Temporal(temporal) => *temporal != Temporal::ZonedTime,
+            Codec::Array(element) => !text.starts_with('[') && element.is_loss_requested(text),
+            _ => false,
         }
     }
 

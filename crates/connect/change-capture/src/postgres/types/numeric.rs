@@ -64,6 +64,10 @@ impl Numeric {
         }
     }
 
+    pub(super) fn is_double(&self) -> bool {
+        matches!(self.form, Form::Double)
+    }
+
     /// Whether the value stays equal, but loses zeros after its point.
     pub(in crate::postgres) fn drops_zeros(&self, text: &str) -> bool {
         matches!(self.form, Form::Variable) && text.ends_with('0') && text.contains('.')

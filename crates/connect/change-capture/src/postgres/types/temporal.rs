@@ -20,7 +20,10 @@ pub(in crate::postgres) enum Temporal {
     Date(Unit),
     Time(Unit),
     Timestamp(Unit),
+    /// In UTC.
     ZonedTime,
+    /// With its own offset.
+    OffsetTime,
     /// With this number of digits after the point.
     ZonedTimestamp(usize),
     IntervalMicros,
@@ -38,6 +41,7 @@ pub(super) fn map(name: &str, modifier: i32, modes: &Modes) -> Option<(Codec, Sc
         "date" => Temporal::Date(unit),
         "time" => Temporal::Time(unit),
         "timestamp" => Temporal::Timestamp(unit),
+        "timetz" if modes.keeps_time_offset => Temporal::OffsetTime,
         "timetz" => Temporal::ZonedTime,
         "timestamptz" => Temporal::ZonedTimestamp(precision),
         "interval" if modes.is_interval_text => Temporal::IntervalText,
@@ -53,7 +57,7 @@ impl Temporal {
             Temporal::Date(unit) => return unit.schema(Logical::Date),
             Temporal::Time(unit) => return unit.schema(Logical::Time),
             Temporal::Timestamp(unit) => return unit.schema(Logical::Timestamp),
-            Temporal::ZonedTime => (Type::String, "time.ZonedTime"),
+            Temporal::ZonedTime | Temporal::OffsetTime => (Type::String, "time.ZonedTime"),
             Temporal::ZonedTimestamp(_) => (Type::String, "time.ZonedTimestamp"),
             Temporal::IntervalMicros => (Type::Int64, "time.MicroDuration"),
             Temporal::IntervalText => (Type::String, "time.Interval"),
@@ -65,7 +69,7 @@ impl Temporal {
     pub(super) fn zero(self) -> &'static str {
         match self {
             Temporal::Date(_) => "1970-01-01",
-            Temporal::Time(_) | Temporal::ZonedTime => "00:00:00",
+            Temporal::Time(_) | Temporal::ZonedTime | Temporal::OffsetTime => "00:00:00",
             Temporal::Timestamp(_) | Temporal::ZonedTimestamp(_) => "1970-01-01 00:00:00",
             Temporal::IntervalMicros | Temporal::IntervalText => "PT0S",
         }
@@ -91,6 +95,7 @@ impl Temporal {
                 (DAY_US, 0) => iso_time(String::new(), DAY_US, 0),
                 (us, offset) => iso_time(String::new(), (us - offset).rem_euclid(DAY_US), 0),
             },
+            Temporal::OffsetTime => offset_time(text)?,
             Temporal::IntervalMicros => {
                 let [years, months, days, hours, minutes, seconds] = interval(text)?;
                 // A month counts as `MONTH_US` and a day as 24 hours. The sum is in `i128`, so that an interval beyond
@@ -162,6 +167,17 @@ fn timestamp(text: &str, unit: Unit, digits: usize) -> Option<Value> {
     unit.timestamp(&date, us, digits)
 }
 
+/// A `timetz` in ISO 8601. PostgreSQL's text differs only in an offset of whole hours, which lacks the minutes.
+fn offset_time(text: &str) -> Option<Value> {
+    time(text)?;
+    let (local, offset) = text.split_at(text.find(['+', '-']).unwrap_or(text.len()));
+    Some(match offset {
+        "" | "+00" => format!("{local}Z").into(),
+        _ if offset.contains(':') => text.into(),
+        _ => format!("{text}:00").into(),
+    })
+}
+
 /// The number of up to seven digits at the start of `text`, and the rest.
 fn number(text: &str) -> Option<(i64, &str)> {
     let (digits, rest) = text.split_at(text.bytes().take(7).take_while(u8::is_ascii_digit).count());
@@ -221,7 +237,7 @@ mod tests {
 
     #[test]
     fn edges_of_the_calendar_and_the_clock() {
-        let cases: [(Temporal, &str, Value); 14] = [
+        let cases: [(Temporal, &str, Value); 17] = [
             (Temporal::IntervalMicros, "PT1.000001S", 1_000_001_i64.into()),
             (Temporal::Date(Unit::Micros), "infinity", 2_146_033_979.into()),
             (Temporal::Date(Unit::Iso), "-infinity", "-5877611-06-22Z".into()),
@@ -234,6 +250,9 @@ mod tests {
             (Temporal::Time(Unit::Micros), "24:00:00", DAY_US.into()),
             (Temporal::ZonedTime, "00:10:00.25+05:30", "18:40:00.25Z".into()),
             (Temporal::ZonedTime, "23:00:00-02", "01:00:00Z".into()),
+            (Temporal::OffsetTime, "23:00:00-02", "23:00:00-02:00".into()),
+            (Temporal::OffsetTime, "00:10:00.25+00:30", "00:10:00.25+00:30".into()),
+            (Temporal::OffsetTime, "24:00:00+00", "24:00:00Z".into()),
             (Temporal::IntervalText, "P-1Y-2MT3M-4.5S", "P-1Y-2M0DT0H3M-4.5S".into()),
             (Temporal::IntervalMicros, "P1M", 2_629_800_000_000_i64.into()),
         ];

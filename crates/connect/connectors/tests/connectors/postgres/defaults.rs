@@ -7,7 +7,7 @@ use connect_api::{TableKey, Warnings};
 
 use super::*;
 
-const SHORT_NAME: (&str, &str) = ("connector.class", "postgres");
+pub(super) const SHORT_NAME: (&str, &str) = ("connector.class", "postgres");
 const ROOT_ONLY: (&str, &str) = ("table.include.list", "public.t");
 const PARTITIONED: &str = "CREATE TABLE t (id int PRIMARY KEY) PARTITION BY RANGE (id);
     CREATE TABLE low PARTITION OF t FOR VALUES FROM (0) TO (9); INSERT INTO t VALUES (1);";
@@ -17,7 +17,7 @@ fn header(record: &Record, key: &str) -> Option<String> {
 }
 
 /// The records up to the ends of this many reads.
-async fn until_reads(fixture: &mut Fixture, count: usize) -> Vec<Record> {
+pub(super) async fn until_reads(fixture: &mut Fixture, count: usize) -> Vec<Record> {
     let mut records = Vec::new();
     while records.iter().filter(|record| header(record, END_HEADER).is_some()).count() < count {
         records.extend(fixture.take(1).await);

@@ -3,6 +3,7 @@
 mod changes;
 mod coverage;
 mod defaults;
+mod exactness;
 mod incremental;
 mod repairs;
 mod resume;

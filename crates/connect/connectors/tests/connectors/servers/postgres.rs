@@ -28,7 +28,7 @@ printf %s "$SERVER_PEM" >server.pem
 echo "SET password_encryption = md5; ALTER USER postgres PASSWORD '$password'" |
   "$bin/postgres" --single -F -D data >log 2>&1 &&
 "$bin/pg_ctl" -D data -w -l log start -o "-p $port -h 127.0.0.1 -k '' -c fsync=off -c wal_level=logical \
-  -c max_replication_slots=100 -c max_wal_senders=40 -c wal_writer_delay=10ms \
+  -c max_replication_slots=200 -c max_wal_senders=40 -c wal_writer_delay=10ms \
   -c autovacuum=off -c ssl=on -c ssl_cert_file=../server.pem -c ssl_key_file=../server.pem" >/dev/null ||
   { cat log >&2; exit; }
 echo ready
