@@ -43,24 +43,30 @@ impl Watcher {
         committer::recall(&mut self.client, group, partition).await;
     }
 
-    async fn look(&mut self, place: &NamedPartition, committed: bool) {
+    /// Returns true if the response had the partition's high watermark.
+    async fn look(&mut self, place: &NamedPartition, committed: bool) -> bool {
         let position = self.positions.entry((place.clone(), committed)).or_insert(0);
         match reader::fetch(&mut self.client, place, *position, committed).await {
             Some(page) => {
                 *position = page.next;
                 self.client.history.lock().read(place, &page);
+                page.high_watermark >= 0
             }
             // The log may now end earlier, because a power cut can lose unacknowledged records.
-            None => *position = 0,
+            None => {
+                *position = 0;
+                false
+            }
         }
     }
 
     /// Reads from every partition once more.
     pub(crate) async fn look_at_all(&mut self) {
         for place in self.places.clone() {
-            // The cached leader epoch may be old, and the first attempt finds that out.
-            self.look(&place, true).await;
-            self.look(&place, true).await;
+            // The cached leader epoch may be old, and the object store keeps failing now and then.
+            while !self.look(&place, true).await {
+                self.client.back_off().await;
+            }
         }
     }
 }

@@ -222,7 +222,8 @@ impl Disaster {
     fn flip_header_bits(&mut self, id: NodeId) {
         let disk = self.world.machine(id).simulated.disk();
         for topic in TOPICS {
-            let done = Damage::FlipHeaderBit.apply(&disk, &records::directory(topic), &self.random);
+            let flip = || Damage::FlipHeaderBit.apply(&disk, &records::directory(topic), &self.random);
+            let done = records::unless_invisible(&disk, topic, flip);
             done.into_iter().for_each(|done| self.world.note(format!("node {id}: {done}")));
         }
         self.world.invariants.corrupt_brokers().insert(id);

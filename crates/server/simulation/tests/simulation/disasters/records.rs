@@ -2,11 +2,12 @@
 //! so the result does not depend on the recovery code.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 
 use batch::{BatchBuilder, Batches, Records};
 use bytes::Bytes;
-use runtime::Disk;
+use runtime::{Disk, Open};
 use types::{Offset, TimestampMs};
 
 use crate::damage::segments;
@@ -51,6 +52,34 @@ pub(super) fn on_disk(disk: &Disk, topic: &str) -> Held {
         }
     }
     held
+}
+
+/// Applies damage, and undoes it if it has only moved a batch within a gap. No checksum covers a base offset, so the
+/// result is a valid compacted log, which other replicas may copy.
+pub(super) fn unless_invisible(disk: &Disk, topic: &str, damage: impl FnOnce() -> Option<String>) -> Option<String> {
+    let files = segments(disk, &directory(topic)).into_iter().map(|path| (disk.read(&path).unwrap(), path));
+    let (files, before): (Vec<_>, _) = (files.collect(), on_disk(disk, topic));
+    let done = damage();
+    let after = on_disk(disk, topic);
+
+    let has_same_order = before.iter().map(|it| it.1).eq(after.iter().map(|it| it.1));
+    let has_distinct_offsets = after.iter().is_sorted_by(|one, next| one.0 < next.0);
+    if topic != COMPACTED
+        || after == before
+        || !has_same_order
+        || !has_distinct_offsets
+        || after.last() != before.last()
+    {
+        return done;
+    }
+    for (bytes, path) in files {
+        if disk.read(&path).unwrap() != bytes {
+            let file = disk.open(&path, Open::ReadWrite).unwrap();
+            file.write_all_at(&[IoSlice::new(&bytes)], 0).unwrap();
+            file.sync_data().unwrap();
+        }
+    }
+    None
 }
 
 /// The offset in the checkpoint file, below which recovery truncates nothing.
