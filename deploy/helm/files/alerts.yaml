@@ -1486,7 +1486,7 @@ groups:
         labels: {condition: table-stopped, severity: error}
         annotations:
           summary: '{{ with printf "vltava_problem{namespace=%q,job=%q,cluster=%q,name=''table-stopped''}" $labels.namespace $labels.job $labels.cluster | query }}Clients are {{ . | sortByLabel "clients" | first | label "clients" | reReplaceAll "maybe" "possibly" }}. {{ end }}In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}{{ with $labels.cluster }}/{{ . }}{{ end }}: {{ with $labels.problem }}{{ . }}{{ else }}table-stopped on {{ $labels.instance }}{{ end }}'
-          description: 'A table cannot continue without a gap: its topic was recreated, or records were deleted before they were written. `vltava cluster conditions --name table-stopped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
+          description: 'A table cannot continue: its topic was recreated, records were deleted unread, or its next commit would be wrong. `vltava cluster conditions --name table-stopped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           details: '`vltava cluster conditions --name table-stopped` prints each subject with its cause and its whole remedy. So does the log of the process that reports it.'
           runbook_url: 'file:///usr/share/doc/vltava/docs/reference/conditions.md#table-stopped'
 

@@ -6,7 +6,7 @@ use crate::Source::Service;
 const QUERIES_TABLE: &str = "they query the table";
 
 kinds! {
-    /// A table cannot continue without a gap: its topic was recreated, or records were deleted before they were written.
+    /// A table cannot continue: its topic was recreated, records were deleted unread, or its next commit would be wrong.
     TABLE_STOPPED = Kind::error("table-stopped")
         .affects_clients_if(QUERIES_TABLE)
         .never_clears_by_itself()

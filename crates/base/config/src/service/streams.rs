@@ -9,8 +9,8 @@ pub const KEYS: Table = Table { rows: ROWS, ignored: &[JAVA_ONLY, OVERRIDDEN] };
 const ROWS: &[Row] = rows! {
     "application.id" = Derived("the topology's");
         "If it is set, it must be the id of the topology."
-    "processing.guarantee" = Is("at_least_once");
-        "Or `exactly_once_v2`."
+    "processing.guarantee" = Derived("`exactly_once_v2` with a store or a table, otherwise `at_least_once`");
+        "See [Commits](../explanation/streams-guarantees.md#commits)."
     "num.stream.threads" = Is("1");
         "Threads that run tasks."
     "commit.interval.ms" = Derived("1000; 100 with exactly-once");
@@ -43,7 +43,8 @@ const ROWS: &[Row] = rows! {
     "state.cleanup.delay.ms" = Is("600000");
         "How long the state of a task that has moved is kept."
     "state.lost.action" = Is("stop");
-        "Or `rewrite`, or `accept`; see [A lost changelog](#a-lost-changelog)."
+        "Or `rewrite`, or `accept`; see [A lost changelog](#a-lost-changelog) and \
+         [Lost input or offsets](#lost-input-or-offsets)."
     "state.changed.action" = Is("stop");
         "Or `accept`; see [A changed store](#a-changed-store)."
     "repartition.purge.interval.ms" = Is("30000");
