@@ -55,6 +55,10 @@ impl Damage {
             disk.sync_dir(partition).expect("a directory can be fsynced");
             return Some(format!("{} is removed", path.display()));
         }
+        // Nothing records the length of a compaction's result before it is in place, so any part of it is a valid one.
+        if self == Damage::TruncateTail && path.extension().is_some_and(|it| it == "swap") {
+            return None;
+        }
         let bytes = disk.read(path).expect("a segment can be read");
         let sizes: Vec<usize> = Batches::new(&bytes).map_while(Result::ok).map(|it| it.bytes().len()).collect();
         let batch = below(sizes.len())?;

@@ -36,6 +36,8 @@ use super::world::World;
 use plan::{DiskFault, End, Plan, Prelude, Victim};
 use records::{Held, Written};
 
+/// The voters elect a leader within this time, if they can.
+const ELECTION_MS: u64 = 5_000;
 /// Each has one partition with three replicas.
 const TOPICS: [&str; 3] = ["first", "second", COMPACTED];
 /// Three batches fill a segment.
@@ -229,6 +231,21 @@ impl Disaster {
         self.world.invariants.corrupt_brokers().insert(id);
     }
 
+    /// Starts the nodes whose disks can look intact. A voter with restored metadata could elect one that is behind, so
+    /// it lets the others elect a leader first. That leader gives each broker a whole session to return.
+    fn start_together(&mut self, victims: &[Victim]) {
+        let is_voter = |it: &Victim| self.world.shape.controllers.contains(&it.id);
+        let is_restored = |it: &Victim| matches!(it.disk, Some(DiskFault::Restore { with_metadata: true, .. }));
+        let has_several_voters = victims.iter().filter(|it| is_voter(it)).count() > 1;
+        let (late, others): (Vec<&Victim>, Vec<_>) =
+            victims.iter().partition(|it| has_several_voters && is_voter(it) && is_restored(it));
+        others.iter().for_each(|victim| self.world.start(victim.id));
+        for victim in late {
+            self.world.run_until(ELECTION_MS, |world| world.active_controller().is_some());
+            self.world.start(victim.id);
+        }
+    }
+
     fn bring_back(&mut self, victims: &[Victim]) {
         // A full disk can have ended other processes.
         for id in self.world.shape.nodes().filter(|&id| victims.iter().all(|it| it.id != id)) {
@@ -248,7 +265,7 @@ impl Disaster {
             self.work(2, victim.pause_ms);
             self.check_served();
         }
-        last.iter().for_each(|victim| self.world.start(victim.id));
+        self.start_together(last);
         if !self.world.misformatted.is_empty() {
             self.work(2, 5_000);
         }
