@@ -481,6 +481,6 @@ fn repair_of_the_quorum_makes_every_leader_doubtful() {
 
     let mut image = cluster.image().clone();
     records_after_repair(cluster.image()).iter().for_each(|record| image.apply(record).unwrap());
-    let after = &image.topic("t").unwrap().partitions[&0];
+    let after = image.partition("t", 0).unwrap();
     assert_eq!((after.clean_since, after.has_doubtful_election), (after.leader_epoch, true));
 }

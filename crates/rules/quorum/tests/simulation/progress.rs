@@ -52,8 +52,15 @@ impl World {
         self.reaches(limit_ms, |world| world.checker.committed_end() > before)
     }
 
+    /// A voter that fetches one batch at a time can need longer for a long log, so the wait lasts while it catches up.
     pub fn assert_progress(&mut self, situation: &str) {
-        assert!(self.commits_within(PROGRESS_MS), "R15: nothing is committed {situation}:\n{}", self.describe());
+        let longest = self.longest_log();
+        let lag = |world: &World| world.disks.values().map(|it| (longest - it.end().end_offset).max(0)).sum::<i64>();
+        let mut before = lag(self);
+        while !self.commits_within(PROGRESS_MS) {
+            assert!(lag(self) < before, "R15: nothing is committed {situation}:\n{}", self.describe());
+            before = lag(self);
+        }
     }
 
     /// Requires a commit while all nodes run without faults, if necessary after a repair. Returns true if that was

@@ -116,6 +116,8 @@ struct SelfCheck {
     /// When the clients are disconnected next, and how often that has happened.
     disconnect: Option<(Duration, u32)>,
     moved_leaders: MovedLeaders,
+    /// The metadata up to this offset may give this broker's partitions to other brokers.
+    replaced_at: Offset,
 }
 
 impl SelfCheck {
@@ -135,6 +137,7 @@ impl SelfCheck {
             logging: None,
             disconnect: None,
             moved_leaders: MovedLeaders::default(),
+            replaced_at: NO_OFFSET,
             node,
         }
     }
@@ -315,10 +318,15 @@ impl SelfCheck {
         let now = self.node.clock.monotonic();
         // Other brokers have taken over, while this one's metadata still sends clients here.
         let misleads = self.node.fitness.misleads_clients();
+        if misleads {
+            self.replaced_at = self.node.fitness.committed_offset();
+        }
+        // The other brokers keep leading, also while they do not count as fit.
+        let is_replaced = misleads || self.node.cluster.published_offset() < self.replaced_at;
         if let Some(broker) = &self.node.broker {
             // With this flag, a Produce request that would wait for a slow disk is rejected, so that it finds the new
             // leader.
-            let was_replaced = broker.partitions.activity().is_replaced.swap(misleads, Ordering::Relaxed);
+            let was_replaced = broker.partitions.activity().is_replaced.swap(is_replaced, Ordering::Relaxed);
             if misleads && !was_replaced {
                 // The leaders have just moved, so the pause after an earlier disconnect must not apply.
                 self.disconnect = None;

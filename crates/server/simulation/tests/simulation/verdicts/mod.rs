@@ -338,6 +338,12 @@ fn health_reports_a_replaced_leader_with_a_full_disk() {
     run_all([4128624843109].into_iter());
 }
 
+/// The replaced leader is the active controller, so its lease holds. For a moment, it doubts that others have taken over.
+#[test]
+fn replaced_leader_rejects_writes_until_it_has_applied_its_replacement() {
+    run_all([2502246468234].into_iter());
+}
+
 /// The consumer would otherwise stay, because its fetches get no error.
 #[test]
 fn replaced_leader_with_stale_metadata_disconnects_its_consumer() {
