@@ -342,7 +342,10 @@ impl Run {
         if self.world.commit_or_repair() {
             self.seen.insert(Situation::Repair);
         }
-        assert!(self.catches_up(), "R15: a node does not catch up, or become a voter:\n{}", self.world.describe());
+        // A long run leaves a log that takes minutes to fetch one batch at a time.
+        let rounds = if self.world.plan.max_fetched_batches == 1 { 4 } else { 1 };
+        let has_caught_up = (0..rounds).any(|_| self.catches_up());
+        assert!(has_caught_up, "R15: a node does not catch up, or become a voter:\n{}", self.world.describe());
 
         self.world.stop_clients();
         let is_equal = |world: &World| {
