@@ -342,10 +342,12 @@ impl Run {
         if self.world.commit_or_repair() {
             self.seen.insert(Situation::Repair);
         }
-        // A long run leaves a log that takes minutes to fetch one batch at a time.
-        let rounds = if self.world.plan.max_fetched_batches == 1 { 4 } else { 1 };
-        let has_caught_up = (0..rounds).any(|_| self.catches_up());
-        assert!(has_caught_up, "R15: a node does not catch up, or become a voter:\n{}", self.world.describe());
+        // A long run leaves a log that takes many minutes to fetch in small parts.
+        let mut lag = self.world.largest_lag();
+        while !self.catches_up() {
+            let before = std::mem::replace(&mut lag, self.world.largest_lag());
+            assert!(lag < before, "R15: a node does not catch up, or become a voter:\n{}", self.world.describe());
+        }
 
         self.world.stop_clients();
         let is_equal = |world: &World| {

@@ -122,6 +122,11 @@ impl World {
         }
     }
 
+    /// By how many records the shortest log is behind the longest.
+    pub fn largest_lag(&self) -> Offset {
+        self.longest_log() - self.ids().into_iter().map(|id| self.end_offset(id)).min().unwrap_or(0)
+    }
+
     fn longest_log(&self) -> Offset {
         self.ids().into_iter().map(|id| self.end_offset(id)).max().unwrap_or(0)
     }

@@ -55,8 +55,8 @@ impl Damage {
             disk.sync_dir(partition).expect("a directory can be fsynced");
             return Some(format!("{} is removed", path.display()));
         }
-        // Nothing records the length of a compaction's result before it is in place, so any part of it is a valid one.
-        if self == Damage::TruncateTail && path.extension().is_some_and(|it| it == "swap") {
+        // A start must trust the result of an interrupted compaction, whose length and end nothing records.
+        if path.extension().is_some_and(|it| it == "swap") {
             return None;
         }
         let bytes = disk.read(path).expect("a segment can be read");
