@@ -236,9 +236,7 @@ impl Disaster {
     fn start_together(&mut self, victims: &[Victim]) {
         let is_voter = |it: &Victim| self.world.shape.controllers.contains(&it.id);
         let is_restored = |it: &Victim| matches!(it.disk, Some(DiskFault::Restore { with_metadata: true, .. }));
-        let has_several_voters = victims.iter().filter(|it| is_voter(it)).count() > 1;
-        let (late, others): (Vec<&Victim>, Vec<_>) =
-            victims.iter().partition(|it| has_several_voters && is_voter(it) && is_restored(it));
+        let (late, others): (Vec<&Victim>, Vec<_>) = victims.iter().partition(|it| is_voter(it) && is_restored(it));
         others.iter().for_each(|victim| self.world.start(victim.id));
         for victim in late {
             self.world.run_until(ELECTION_MS, |world| world.active_controller().is_some());

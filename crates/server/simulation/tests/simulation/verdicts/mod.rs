@@ -35,6 +35,8 @@ use super::world::World;
 const FAILOVER: Duration = Duration::from_secs(12);
 /// A client notices within this time that the cluster works again.
 const CLIENT_RETRY: Duration = Duration::from_secs(4);
+/// A node reports a hung disk within this time.
+const HANG_DETECTION: Duration = Duration::from_secs(4);
 /// How long the faults last after the last step.
 const HOLD_MS: u64 = 30_000;
 /// The longest time between two steps.
@@ -89,6 +91,8 @@ struct Run {
     /// The times at which nodes were stopped as safe while all requests succeeded.
     safe_stops: Vec<(Duration, NodeId)>,
     has_stalled_publisher: bool,
+    /// When the last disk began to hang.
+    hang_began: Option<Duration>,
 }
 
 impl Run {
@@ -139,6 +143,9 @@ impl Run {
         match step {
             Step::Fault(deed) => {
                 self.has_stalled_publisher |= matches!(deed(ms), Deed::StallPublisher { .. });
+                if matches!(deed(ms), Deed::HangDisk { .. }) {
+                    self.hang_began = Some(self.now());
+                }
                 self.world.inject(self.random.next_u64(), deed(ms));
             }
             Step::CutOffClients => {
@@ -165,11 +172,12 @@ impl Run {
         }
     }
 
-    /// A stalled publisher has no effect until the metadata changes, as it does in a stop. Until its node has noticed,
-    /// no check can see it, so it counts as a fault that follows the stop.
+    /// Whether a fault has begun that no check can see yet, and that therefore counts as one after the stop. A stalled
+    /// publisher has no effect until the metadata changes, and a hung disk first looks like a slow one.
     fn has_hidden_fault(&self) -> bool {
         let mut problems = self.world.nodes().flat_map(|node| node.fitness.problems());
         self.has_stalled_publisher && !problems.any(|problem| problem.cause == Cause::StaleMetadata)
+            || self.hang_began.is_some_and(|began| self.now() < began + HANG_DETECTION)
     }
 
     async fn stop_what_is_safe(&mut self) {
@@ -280,7 +288,15 @@ fn play_steps(
     let servers: Vec<String> = shape.brokers.iter().map(|id| format!("node-{id}:{BROKER_PORT}")).collect();
     let observers = Observers::new(servers.join(","), world.clock.clone());
     let random = Random::seeded(seed ^ 0x4ea1);
-    let mut run = Run { world, clients, observers, random, safe_stops: Vec::new(), has_stalled_publisher: false };
+    let mut run = Run {
+        world,
+        clients,
+        observers,
+        random,
+        safe_stops: Vec::new(),
+        has_stalled_publisher: false,
+        hang_began: None,
+    };
 
     // The nodes poll tokio's channels inside this future, which must not make them yield to tokio's scheduler.
     let unrecovered = runtime.block_on(tokio::task::unconstrained(async {
