@@ -56,6 +56,9 @@ impl Quorum {
     /// Keeps a running election timer, so that a peer cannot postpone this replica's election by raising the epoch.
     fn remaining_deadline(&mut self, now: Now) -> Duration {
         let running = match &self.role {
+            // No leader announces itself to a removed voter. It needs a pause between its rounds, to ask the bootstrap
+            // servers.
+            Role::Prospective(_) if !self.is_voter() => None,
             Role::Unattached(unattached) => unattached.election_deadline,
             Role::Prospective(prospective) if !prospective.votes.is_lost() => Some(prospective.election_deadline),
             Role::Candidate(candidate) => Some(candidate.election_deadline),

@@ -374,6 +374,12 @@ fn quorum_survives_every_mix_of_faults() {
     panic!("this has never happened: {missing:?}");
 }
 
+/// The removed voter does not know that its removal is committed, and the only other voter has a new address.
+#[test]
+fn removed_voter_asks_the_bootstrap_servers_between_its_elections() {
+    run(7644813322190);
+}
+
 #[test]
 #[ignore = "takes minutes"]
 #[allow(clippy::disallowed_methods, reason = "the person who runs the test says how long")]
