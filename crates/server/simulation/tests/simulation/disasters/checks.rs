@@ -7,6 +7,7 @@ use super::plan::{DiskFault, End, Victim};
 use super::records::{self, Held};
 use super::{Disaster, TOPICS};
 use crate::clients::reader::{self, What};
+use crate::damage::Damage;
 use crate::history::violated;
 use crate::scenarios::WAIT_MS;
 use crate::script::COMPACTED;
@@ -117,9 +118,13 @@ impl Disaster {
     }
 
     /// All nodes are back, and the faults have ended.
-    pub(super) fn check_recovery(&mut self) {
+    pub(super) fn check_recovery(&mut self, victims: &[Victim]) {
         self.check_served();
-        let corrupt = self.world.invariants.corrupt_brokers().clone();
+        let mut corrupt = self.world.invariants.corrupt_brokers().clone();
+        // The last segment with records is a closed one if an empty one follows it.
+        let shortened = victims.iter().filter(|it| it.disk == Some(DiskFault::Files(Damage::RemoveLastSegment)));
+        let nodes = shortened.filter_map(|it| self.world.machine(it.id).node());
+        corrupt.extend(nodes.filter(|node| TOPICS.iter().any(|it| is_unreadable(node, it))).map(|node| node.id));
         if !self.scattered.is_empty() || !corrupt.is_empty() {
             // The scan for corruption and the elections need this time.
             self.world.run_for(10_000);

@@ -85,7 +85,7 @@ impl Disaster {
         disaster.outage(&plan.victims, plan.header_flips);
         disaster.bring_back(&plan.victims);
         disaster.give_up_old_disks(&plan.victims);
-        disaster.check_recovery();
+        disaster.check_recovery(&plan.victims);
     }
 
     /// Sends one record to each topic with `acks=all`, without retries.
