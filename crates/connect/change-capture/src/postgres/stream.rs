@@ -472,7 +472,8 @@ impl<'a> Stream<'a> {
             _ => false,
         };
 
-        if !table.has_old_key && !change.is_insert {
+        let is_skipped = self.capture.events.skips(if new.is_some() { "u" } else { "d" });
+        if !table.has_old_key && !change.is_insert && !is_skipped {
             self.key_checks.check_identity(self.capture, table).await?;
         }
         if table.definition.has_deferrable_key && self.capture.repairs.is_automatic() {

@@ -14,6 +14,7 @@ use super::publication::PARTIAL_KEY;
 use super::types::{self, Codec, SqlType};
 use crate::debezium::column_ids::ColumnIds;
 use crate::debezium::envelopes::{Envelopes, field_name, has_optional_defaults, row_schema, schema_name, text_header};
+use crate::debezium::keys::has_short_name;
 use crate::debezium::selection::{Mask, report_incomplete_key};
 use crate::debezium::topics::topic;
 use crate::incremental::{check_outbox, repairs_itself};
@@ -43,6 +44,8 @@ struct Conversion {
     length: usize,
     /// What a null becomes. A required column, which can be null in an old row, gets its default or its type's zero.
     absent: Value,
+    /// Like `absent`, in the row before a change.
+    absent_before: Value,
     /// The value of an unchanged TOAST value, if the schema can hold one.
     placeholder: Option<Value>,
     has_warned: AtomicBool,
@@ -295,6 +298,7 @@ impl Table {
                 Some(Cell::Null) if conversion.is_required && !is_old => {
                     self.report(conversion, MISSING, is_strict).map(|()| conversion.absent.clone())?
                 }
+                Some(Cell::Null) if is_old => conversion.absent_before.clone(),
                 Some(Cell::Null) => conversion.absent.clone(),
                 Some(Cell::Unchanged) => match &conversion.placeholder {
                     // This mask hides every value in the same way, so it applies to the placeholder too.
@@ -428,6 +432,10 @@ impl Conversion {
         });
 
         let absent = if column.is_optional { Value::Null } else { default.unwrap_or_else(|| codec.zero(&schema)) };
+        // An old row has only the replica identity, so its other nulls mean nothing. Protobuf could hold no null list.
+        let is_unsent_list = !column.is_identity && matches!(schema.kind, Type::Array(_) | Type::Map(..));
+        let absent_before =
+            if is_unsent_list && has_short_name(&settings.config) { codec.zero(&schema) } else { absent.clone() };
         let placeholder = codec.placeholder(&schema, &settings.modes);
         let field = Field::new(field_name(&settings.config, &column.name), schema);
         Some(Conversion {
@@ -439,6 +447,7 @@ impl Conversion {
             mask,
             length,
             absent,
+            absent_before,
             placeholder,
             has_warned: AtomicBool::new(false),
         })

@@ -55,7 +55,9 @@ pub(super) fn check_reset_offsets(instance: &Instance, commits: &Commits) -> Res
         let Some(changelog) = store.changelog else { continue };
         let Some(source) = plan.sources_of(changelog).into_iter().find(is_reset) else { continue };
         let name = &plan.topics[changelog.0].name;
-        let mut marks = commits.values().filter_map(|commit| instance.any_saved_mark(&commit.metadata, name));
+        // The group keeps the offsets of former inputs, which a reset of the application leaves alone.
+        let own = commits.iter().filter(|(input, _)| plan.topics.iter().any(|topic| *topic.name == *input.topic));
+        let mut marks = own.filter_map(|(_, commit)| instance.any_saved_mark(&commit.metadata, name));
         if marks.any(|mark| mark.end > 0) {
             let problem = format!(
                 "the offsets of input topic {source} were reset, but store {} has kept its rows, so input that is read \

@@ -32,7 +32,8 @@ pub enum QueryError {
     /// The key belongs in a partition that this instance does not have at present.
     #[error(
         "this instance does not have partition {partition} of store {store}, which the key belongs in; query the \
-         instance that `locate_key` returns, or retry after the rebalance"
+         instance that `locate_key` returns, or retry after the rebalance; if murmur2 has not placed the keys, query \
+         every instance"
     )]
     NotLocal {
         /// The store's name.

@@ -78,8 +78,8 @@ impl Context {
         }
         let problem = "the record is not in the partition of its key, so a join would miss it; produce with murmur2 \
             (librdkafka: partitioner=murmur2_random) and the same key bytes, or read the topic as a stream and \
-            call `repartition`; if all joined topics share another partitioner, call `trust_partitions` (Python: \
-            check_partitions=False)";
+            call `repartition`, and reset the application so that its stores follow; if all joined topics share \
+            another partitioner, call `trust_partitions` (Python: check_partitions=False)";
         // The error handler cannot skip a `fatal` error.
         Err(self.fatal(FailureKind::Process, problem.into()))
     }

@@ -53,8 +53,9 @@ impl Context {
             if ruled_out == ALL_HASHES {
                 let problem = "no single partitioner (murmur2, CRC-32 or FNV-1a) has placed this record and the \
                     earlier ones, so a key may have separate aggregates in several partitions. Producers may differ, \
-                    or partitions were added. Call `repartition` before `group_by_key`; if all producers share \
-                    another partitioner, call `trust_partitions` (Python: check_partitions=False)";
+                    or partitions were added. Call `repartition` before `group_by_key`, and reset the application so \
+                    that its stores follow; if all producers share another partitioner, call `trust_partitions` \
+                    (Python: check_partitions=False)";
                 return Err(self.fatal(FailureKind::Process, problem.into()));
             }
             self.clocks[inputs.ruled_out.0] = ruled_out;

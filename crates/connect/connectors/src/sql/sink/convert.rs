@@ -108,8 +108,11 @@ pub(super) fn column_kind(schema: Option<&Schema>, value: &Value) -> Option<Kind
 /// Like [`column_kind`], for one database. In PostgreSQL, a `varbit(n)` gets a column without a fixed length, because
 /// a fixed one would pad its values. MySQL's BIT is a number, so padding changes nothing there.
 pub(super) fn column_kind_in(dialect: Dialect, schema: Option<&Schema>, value: &Value) -> Option<Kind> {
+    let is_interval = schema.is_some_and(|schema| schema.name.as_deref() == Some("io.debezium.time.Interval"));
     match column_kind(schema, value)? {
         Kind::Bits(_) if dialect == Dialect::Postgres && is_varbit(schema) => Some(Kind::Bits(None)),
+        // No other database has a type for the text of ISO 8601.
+        Kind::Text if dialect == Dialect::Postgres && is_interval => Some(Kind::Interval),
         kind => Some(kind),
     }
 }

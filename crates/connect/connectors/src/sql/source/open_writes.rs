@@ -128,8 +128,8 @@ pub(super) async fn check_visibility(
 
     let is_replica = match settings.dialect {
         Dialect::Postgres => "SELECT 1 WHERE pg_is_in_recovery()",
-        // The status of the replication needs a privilege.
-        Dialect::MySql => "SELECT 1 FROM DUAL WHERE @@global.read_only IN (1, 'ON')",
+        // The status of the replication needs a privilege. As a number, `ON` would equal `OFF`.
+        Dialect::MySql => "SELECT 1 FROM DUAL WHERE CAST(@@global.read_only AS CHAR) NOT IN ('0', 'OFF')",
         Dialect::Sqlite => return Ok(()),
     };
     if !available_rows(database, is_replica).await?.is_empty() {

@@ -149,6 +149,27 @@ async fn key_outside_the_identity_stops_an_update_and_its_remedy_causes_a_read()
 }
 
 #[tokio::test]
+async fn skipped_delete_needs_no_old_key() {
+    let keys = [SHORT_NAME, ("message.key.columns", "public.t:owner"), ("skipped.operations", "u,d,t")];
+    let sql = "CREATE TABLE t (id int PRIMARY KEY, owner int NOT NULL)";
+    let Some(mut fixture) = Fixture::new(sql, &[&keys[..], &[("auto.repair", "false")]].concat()).await else { return };
+    fixture.stream().await;
+    fixture.db.execute("INSERT INTO t VALUES (1, 7); DELETE FROM t; INSERT INTO t VALUES (2, 7)").await;
+    assert_eq!(Vec::from_iter(fixture.take(2).await.iter().map(|record| at(record, "after.id"))), ["1", "2"]);
+}
+
+#[tokio::test]
+async fn old_row_has_no_null_for_a_list_that_was_not_sent() {
+    let Some(mut fixture) = Fixture::new("CREATE TABLE t (id int PRIMARY KEY, tags text[])", &[SHORT_NAME]).await
+    else {
+        return;
+    };
+    fixture.stream().await;
+    fixture.db.execute("INSERT INTO t VALUES (1, '{a}'); DELETE FROM t").await;
+    assert_eq!(at(&fixture.take(2).await[1], "before"), "Struct{id=1,tags=[]}");
+}
+
+#[tokio::test]
 async fn only_a_shared_deferrable_key_causes_a_read() {
     let sql =
         "CREATE TABLE t (id int PRIMARY KEY DEFERRABLE, v text); INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c')";

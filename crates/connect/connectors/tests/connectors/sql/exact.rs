@@ -54,3 +54,13 @@ async fn skipped_truncate_needs_a_dismissal_unless_the_sink_keeps_deleted_rows()
         assert_eq!(host.warnings().messages()["t (truncate)"].ends_with("(needs a dismissal)"), deletes == "true");
     }
 }
+
+#[tokio::test]
+async fn interval_as_text_gets_an_interval_column_in_postgres() {
+    const SCHEMA: &str =
+        r#"{"type":"struct","fields":[{"field":"i","type":"string","name":"io.debezium.time.Interval"}]}"#;
+    let Some(mut database) = Database::postgres().await else { return };
+    let (_host, mut task) = start(&database, &[SHORT_NAME, ("auto.create", "true")]).await;
+    task.put(&records("t", [typed(SCHEMA, r#"{"i":"P0Y1M2DT0H0M0.5S"}"#)])).await.unwrap();
+    assert_eq!(database.rows("SELECT (i * 2)::text FROM t").await, ["2 mons 4 days 00:00:01"]);
+}

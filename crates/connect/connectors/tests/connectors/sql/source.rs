@@ -498,3 +498,13 @@ async fn short_name_rejects_a_sequence_with_a_cache() {
     let mut source = Source::start(&database, &Arc::default(), &[SHORT_NAME, ("mode", "incrementing")]).await;
     assert!(source.poll().await.unwrap_err().message.contains("CACHE 1"));
 }
+
+#[tokio::test]
+async fn short_name_takes_no_primary_for_a_replica() {
+    for mut database in [Database::postgres().await, Database::mariadb().await].into_iter().flatten() {
+        database.execute("CREATE TABLE t (id INT PRIMARY KEY)").await;
+        database.execute("INSERT INTO t VALUES (1)").await;
+        let own = [SHORT_NAME, ("mode", "incrementing"), ("incrementing.column.name", "id")];
+        assert_eq!(Source::start(&database, &Arc::default(), &own).await.ids().await, [1]);
+    }
+}
