@@ -38,6 +38,8 @@ def any_schema_is_compatible(sql):
 def produce(sql, file, topic, schema, values):
     file.write_text(schema)
     arguments = [VLTAVA, "produce", topic, "--schema", file, "--registry", sql.registry, "-b", sql.node.address]
+    # Some of the generated times are close to 1970 on purpose.
+    arguments.append("--no-time-check")
     subprocess.run(arguments, input="".join(json.dumps(it) + "\n" for it in values), text=True, check=True)
 
 
