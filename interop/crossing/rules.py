@@ -55,10 +55,14 @@ def conditions(rig: Rig) -> list[Condition]:
 
 
 def attend(rig: Rig) -> None:
-    """The operator, who runs the command of each condition that names a mistake, once."""
-    if not rig.mistakes or not rig.servers.main.is_in_sync():
+    """The operator, who runs the command of each condition that names a mistake, once, or that stops the sink."""
+    has_deleted = any(it.was_recreated or any(entry.is_deleted for entry in it.ledger.entries) for it in rig.topics)
+    if not (rig.mistakes or has_deleted) or not rig.servers.main.is_in_sync():
         return
     for condition in conditions(rig):
+        if is_deletion_under_sink(rig, condition):
+            rig.servers.note(f"  {condition.name}: {condition.text}")
+            rig.servers.shell(condition.command)
         for slip, mistake in list(rig.mistakes.items()):
             if all(clue in condition.text for clue in mistake.clues):
                 del rig.mistakes[slip]
@@ -170,9 +174,8 @@ def is_expiry_under_table(condition: Condition) -> bool:
 def leftovers(rig: Rig) -> Iterator[str]:
     servers = rig.servers
     for condition in conditions(rig):
-        # Rule 2 has shown that the queue, the sink and the tables got every record that they had to.
-        if (is_compaction_of_jobs(rig, condition) or is_deletion_under_sink(rig, condition)
-                or is_expiry_under_table(condition)):
+        # Rule 2 has shown that the queue and the tables got every record that they had to.
+        if is_compaction_of_jobs(rig, condition) or is_expiry_under_table(condition):
             servers.note(f"  {condition.name}: {condition.text}")
             servers.shell(condition.command)
         yield f"{condition.name}: {condition.text}"

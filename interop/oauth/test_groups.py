@@ -134,7 +134,8 @@ def test_apache_kafka_as_controller_grants_no_more_than_the_acls(folder, provide
     with kafka:
         eventually("the brokers", lambda: protocol.brokers(kafka.port), {1})
         assert findings() == {"strimzi-options": "warning"}
-        for words in [["Group:guests", "--deny", "--topic", "denied"], ["User:alice", "--topic", "orders"]]:
+        for words in [["Group:guests", "--deny", "--topic", "denied"],
+                      ["User:alice", "--topic", "*", "--include-internal"]]:
             assert add_acl(kafka, *words).returncode == 0
         with broker:
             eventually("the brokers", lambda: protocol.brokers(kafka.port), {1, 2})

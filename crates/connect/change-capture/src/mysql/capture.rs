@@ -409,6 +409,10 @@ impl Capture {
 
     /// Reports that the rows of a table may have changed without events. The binlog can spell its name in another case.
     pub(super) async fn report(&mut self, name: &Name, cause: Cause) -> Result<()> {
+        // A name without a table stands for a whole database.
+        if !name.table.is_empty() {
+            self.catalog.wait_for_ddl(name).await?;
+        }
         let tables = self.catalog.tables().await?;
         match tables
             .iter()

@@ -199,6 +199,13 @@ impl Catalog {
         Ok(!self.wire.query(&sql).await?.is_empty())
     }
 
+    /// Waits until the DDL that has given a table this name is committed. The binlog has that statement a moment earlier,
+    /// and the list of tables does not wait for its lock.
+    pub(super) async fn wait_for_ddl(&mut self, name: &Name) -> Result<()> {
+        let shown = self.wire.row::<2>(&format!("SHOW CREATE TABLE {}", name.sql())).await;
+        if_available(shown).map(drop)
+    }
+
     /// Reads a table's current definition. Returns `None` if the table does not exist, or if the user may not read all
     /// of it. Fails for a system-versioned table, and for a column type that is not supported.
     pub(super) async fn describe(&mut self, name: &Name) -> Result<Option<Definition>> {
