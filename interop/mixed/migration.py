@@ -138,8 +138,8 @@ class Migration:
             client.write_text("security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\n"
                               f"sasl.jaas.config={SCRAM}\n{stores}")
             resources = ["--cluster", "--topic", "*", "--group", "*", "--transactional-id", "*"]
-            vltava("acls", "add", "--principal", "User:ANONYMOUS", "--operation", "all", *resources, "--include-internal",
-                   "--bootstrap-server", self.brokers()[0].internal, "--command-config", client)
+            vltava("acls", "add", "--principal", "User:ANONYMOUS", "--operation", "all", *resources,
+                   "--include-internal", "--bootstrap-server", self.brokers()[0].internal, "--command-config", client)
             self.admin(*HEALTH, *WAIT)
 
     def start_java_client(self, realm: Realm) -> "subprocess.Popen[str]":
