@@ -84,6 +84,8 @@ pub struct Quorum {
     pub(crate) shutting_down: bool,
     /// Set from the loss of a leader until a live leader is found.
     pub(crate) failover: Option<Failover>,
+    /// The election and fetch timers of a new role begin no earlier. See `note_reachability`.
+    pub(crate) stands_back_until: Duration,
     /// The durations of the writes in which the driver was blocked.
     pub(crate) write_times: WriteTimes,
     /// What each voter has answered since this replica last had a leader. It only explains a stall.
@@ -147,6 +149,7 @@ impl Quorum {
             sync_requested: None,
             shutting_down: false,
             failover: None,
+            stands_back_until: Duration::ZERO,
             write_times: WriteTimes::default(),
             verdicts: BTreeMap::new(),
             transitions: 0,
@@ -374,7 +377,12 @@ impl Quorum {
         let timeout = self.options.election_timeout_ms.max(0);
         let configured_ms = timeout + self.random.below(timeout as u64) as i64;
         let wait_ms = self.failover_round_ms(now).map_or(configured_ms, |short_ms| short_ms.min(configured_ms));
-        now.after_ms(wait_ms)
+        self.deadline_to_stand(now, wait_ms)
+    }
+
+    /// The end of a timer after which this replica stands for election.
+    pub(crate) fn deadline_to_stand(&self, now: Now, wait_ms: i64) -> Duration {
+        now.after_ms(wait_ms) + self.stands_back_until.saturating_sub(now.monotonic)
     }
 
     /// Returns true if this replica is a voter.

@@ -224,7 +224,7 @@ impl Quorum {
     /// is current. With kraft.version 0, `leader_is_updated` says that the leader knows its listeners and versions.
     pub(crate) fn follower_role(&self, now: Now) -> Role {
         Role::Follower(Follower {
-            fetch_deadline: now.after_ms(self.options.fetch_timeout_ms),
+            fetch_deadline: self.deadline_to_stand(now, self.options.fetch_timeout_ms),
             update_deadline: now.after_ms(self.options.update_voter_ms()),
             has_fetched: false,
             has_caught_up: false,

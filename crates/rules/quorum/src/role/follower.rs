@@ -171,6 +171,7 @@ impl Quorum {
         self.end_failover();
         self.write_times.end_election();
         self.history.rejected_epoch = None;
+        self.stands_back_until = Duration::ZERO;
         let deadline = now.after_ms(self.options.fetch_timeout_ms);
         if let Role::Follower(follower) = &mut self.role {
             follower.fetch_deadline = deadline;

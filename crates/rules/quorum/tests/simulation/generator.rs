@@ -380,6 +380,12 @@ fn removed_voter_asks_the_bootstrap_servers_between_its_elections() {
     run(7644813322190);
 }
 
+/// Two of five voters advertise a wrong address, and each deposes the other before it resigns.
+#[test]
+fn unreachable_leaders_do_not_take_turns() {
+    run(8800586348658);
+}
+
 #[test]
 #[ignore = "takes minutes"]
 #[allow(clippy::disallowed_methods, reason = "the person who runs the test says how long")]

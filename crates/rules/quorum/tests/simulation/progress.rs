@@ -13,6 +13,8 @@ use crate::simulation::world::World;
 
 /// Longer than an election and a commit take for a healthy majority, with split votes and slow clocks.
 const PROGRESS_MS: u64 = 60_000;
+/// A node that is catching up fetches at least this many records in that time.
+const MIN_GAIN: Offset = 300;
 /// After this time every voter has finished a round of votes.
 const STALL_MS: u64 = 6_000;
 
@@ -58,7 +60,8 @@ impl World {
         let lag = |world: &World| world.disks.values().map(|it| (longest - it.end().end_offset).max(0)).sum::<i64>();
         let mut before = lag(self);
         while !self.commits_within(PROGRESS_MS) {
-            assert!(lag(self) < before, "R15: nothing is committed {situation}:\n{}", self.describe());
+            let gain = before - lag(self);
+            assert!(gain >= MIN_GAIN, "R15: nothing is committed {situation}:\n{}", self.describe());
             before = lag(self);
         }
     }

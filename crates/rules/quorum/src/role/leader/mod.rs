@@ -46,6 +46,8 @@ pub(crate) struct Leader {
     /// The voters that have fetched since the check-quorum timer was last reset.
     fetched: BTreeSet<NodeId>,
     pub(crate) check_quorum_deadline: Duration,
+    /// By this time the voters have answered the first BeginQuorumEpoch with a fetch, if they can.
+    fetches_due: Duration,
     /// When BeginQuorumEpoch is next sent to the voters that do not fetch.
     begin_deadline: Duration,
     /// The parked fetches.
@@ -82,6 +84,7 @@ impl Leader {
             observers: BTreeMap::new(),
             fetched: BTreeSet::new(),
             check_quorum_deadline: now.after_ms(options.check_quorum_ms()),
+            fetches_due: now.after_ms(options.begin_quorum_ms()),
             begin_deadline: now.monotonic,
             waiting: Vec::new(),
             change: None,
@@ -201,6 +204,7 @@ impl Quorum {
     /// Resigns if that is due, and otherwise runs the timers of the voter change, the parked fetches and
     /// BeginQuorumEpoch.
     pub(crate) fn poll_leader(&mut self, now: Now, out: &mut Vec<Output>) {
+        self.note_reachability(now);
         let Role::Leader(leader) = &self.role else { return };
         let has_lost_quorum = leader.has_lost_quorum(now);
         if has_lost_quorum || leader.resigning || self.shutting_down {
@@ -209,19 +213,26 @@ impl Quorum {
             if has_lost_quorum {
                 out.push(Output::Alarm(Alarm::QuorumLost(self.election.epoch)));
             }
-            // A leader that no majority has ever reached, as with a wrong address, has the latest log and would win
-            // again. So it lets the others' fetch and election timers expire first.
-            let was_unreachable = has_lost_quorum && leader.majority_offset().is_none();
-            let pause_ms = self.options.fetch_timeout_ms + 2 * self.options.election_timeout_ms;
             self.become_resigned(now, successors, out);
-            if was_unreachable && let Role::Resigned(resigned) = &mut self.role {
-                resigned.election_deadline += Duration::from_millis(pause_ms.max(0) as u64);
-            }
             return;
         }
         self.expire_change(now, out);
         self.complete_parked_fetches(|fetch| fetch.deadline <= now.monotonic, out);
         self.send_begin_epoch(now, out);
+    }
+
+    /// A leader that no majority reaches, as with a wrong address, has the latest log and would win again. So however
+    /// its epoch ends, it lets the others' fetch and election timers expire first. Each voter of a minority can have
+    /// such a fault, and the pause outlasts a turn of each.
+    fn note_reachability(&mut self, now: Now) {
+        let Role::Leader(leader) = &self.role else { return };
+        if leader.majority_offset().is_some() {
+            self.stands_back_until = Duration::ZERO;
+        } else if leader.fetches_due <= now.monotonic {
+            let minority = (leader.voters.len().saturating_sub(1) / 2).max(1) as i64;
+            let turn_ms = self.options.fetch_timeout_ms + 2 * self.options.election_timeout_ms;
+            self.stands_back_until = now.after_ms(minority * turn_ms);
+        }
     }
 
     /// Sends BeginQuorumEpoch to the voters that have not fetched recently.
