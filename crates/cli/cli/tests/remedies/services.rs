@@ -1,5 +1,6 @@
 //! The conditions of Connect, of the Schema Registry, and of the services in a node.
 
+use std::io::Write;
 use std::net::TcpListener;
 use std::path::Path;
 
@@ -209,7 +210,8 @@ async fn failover_of_another_topic_is_a_loss_only_for_a_source_that_is_new_in_th
     wait_until("the new source reports the loss", restart, |it| it.contains("cluster (loss)")).await;
 
     worker.run("restart lines --task 0").await;
-    std::fs::write(&input, "a\nb\n").unwrap();
+    // Writing the whole file would truncate it for a moment, which the task reports as a difference of its own.
+    std::fs::File::options().append(true).open(&input).unwrap().write_all(b"b\n").unwrap();
     operator.wait_for_output("vltava consume t", "a\nb\n").await;
     assert!(!worker.run("status lines").await.contains("(loss)"));
 
