@@ -110,6 +110,29 @@ async fn consume_waits_for_an_open_transaction_that_hides_selected_records() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_partition_that_does_not_respond_does_not_end_the_wait_for_a_transaction() {
+    let user = User::with_orders(&[]).await;
+    let mut config = ProducerConfig::new(user.broker.address().to_string()).transactional_id(Some("t".to_owned()));
+    config.transaction_timeout = Duration::from_mins(15);
+    let producer = Producer::new(config).unwrap();
+    producer.init_transactions().await.unwrap();
+    producer.begin_transaction().unwrap();
+    producer.send(ProducerRecord::to("orders").value("open")).await.unwrap().await.unwrap();
+
+    let line = format!("consume orders --last 1 -X default.api.timeout.ms={}", testkit::short_timeout_ms());
+    let mut command = tokio::process::Command::from(user.command(&line));
+    let mut child = command.stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
+    let mut wait_for = async |text: &str| {
+        while !testkit::in_time(text, lines.next_line()).await.unwrap().expect(text).contains(text) {}
+    };
+    wait_for("an open transaction hides the records").await;
+    user.broker.stop().await;
+    wait_for("cannot tell whether the open transactions have ended").await;
+    assert!(!child.wait().await.unwrap().success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_that_seems_to_have_a_schema_is_not_searched_or_split_into_fields_as_bytes() {
     let user = User::with_orders(&[]).await;
     // The key is a time as a `long`, which also looks like the wire format.

@@ -19,8 +19,16 @@ pub(super) async fn high_watermarks(
     admin: &Admin,
     partitions: Vec<TopicPartition>,
 ) -> Result<BTreeMap<TopicPartition, Offset>, Failure> {
+    latest_offsets(admin, partitions, IsolationLevel::ReadUncommitted).await
+}
+
+async fn latest_offsets(
+    admin: &Admin,
+    partitions: Vec<TopicPartition>,
+    isolation: IsolationLevel,
+) -> Result<BTreeMap<TopicPartition, Offset>, Failure> {
     let specs = Vec::from_iter(partitions.into_iter().map(|partition| (partition, OffsetSpec::Latest)));
-    let listed = admin.list_offsets(specs, IsolationLevel::ReadUncommitted).await;
+    let listed = admin.list_offsets(specs, isolation).await;
     listed.into_iter().map(|(partition, listed)| Ok((partition, listed?.offset.unwrap_or(0)))).collect()
 }
 
@@ -29,7 +37,9 @@ pub(super) async fn wait(admin: Admin, partitions: Vec<TopicPartition>, timeout:
     let ends = high_watermarks(&admin, partitions.clone()).await?;
     let began = Instant::now();
     loop {
-        let stable = stable_offsets(&admin, partitions.clone()).await;
+        let stable = latest_offsets(&admin, partitions.clone(), IsolationLevel::ReadCommitted)
+            .await
+            .map_err(|cause| Failure::new(format!("cannot tell whether the open transactions have ended: {cause}")))?;
         let hidden = stable.iter().find(|(partition, offset)| ends.get(partition).is_some_and(|end| *offset < end));
         let Some((partition, offset)) = hidden else { return Ok(()) };
         report(partition, *offset, began.elapsed(), timeout)?;
@@ -48,7 +58,9 @@ pub(super) async fn check_stall(
     if waited < timeout.min(waiting::SILENCE) || unread.is_empty() {
         return Ok(());
     }
-    let stable = stable_offsets(admin, unread.keys().cloned().collect()).await;
+    // The reading itself reports a partition that does not respond.
+    let stable = latest_offsets(admin, unread.keys().cloned().collect(), IsolationLevel::ReadCommitted).await;
+    let stable = stable.unwrap_or_default();
     let hidden =
         stable.iter().find(|(partition, offset)| unread.get(partition).is_some_and(|range| **offset <= range.start));
     hidden.map_or(Ok(()), |(partition, offset)| report(partition, *offset, waited, timeout))
@@ -65,11 +77,4 @@ fn report(partition: &TopicPartition, offset: Offset, waited: Duration, timeout:
         waiting::report_silence(&cause);
     }
     Ok(())
-}
-
-/// A partition that does not respond is left out, because the reading reports it.
-async fn stable_offsets(admin: &Admin, partitions: Vec<TopicPartition>) -> BTreeMap<TopicPartition, Offset> {
-    let specs = Vec::from_iter(partitions.into_iter().map(|partition| (partition, OffsetSpec::Latest)));
-    let listed = admin.list_offsets(specs, IsolationLevel::ReadCommitted).await;
-    listed.into_iter().filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset?))).collect()
 }
