@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use broker::repair::{LogSource, RepairOptions, RepairPlan, Survey};
-use clap::Args;
+use clap::{Arg, Args, Command};
 use config::Settings;
 use runtime::{Clock, Disk};
 use serde_json::{Value, json};
@@ -19,13 +19,15 @@ use types::NodeId;
 /// Set the voters of a quorum that cannot elect a leader. Run this on a stopped controller, while all other nodes run.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "It compares the metadata logs of all nodes, and continues the best one. The new voters are this node and the
-controllers that respond. It connects as the node does, and changes nothing before you have confirmed its preview.
+    args = hidden_client_flags(),
+    after_help = "It compares the metadata logs of all nodes, and continues the best one. The new voters are this node \
+and the controllers that respond. It connects as the node does, and changes nothing before you have confirmed its \
+preview.
 
 Examples:
-  vltava quorum repair server.properties
-  vltava quorum repair server.properties --without 3                  node 3 is lost for good
-  vltava quorum repair server.properties --copy 4=/tmp/metadata-4     broker 4 has the best log"
+  vltava quorum repair node.properties
+  vltava quorum repair node.properties --without 3       node 3 is lost for good
+  vltava quorum repair node.properties --copy 4=/tmp/4   node 4 has the best log"
 )]
 pub struct Repair {
     /// The controller's configuration file.
@@ -91,10 +93,19 @@ impl Repair {
         }
 
         repair.apply(&plan)?;
-        report.line(format!("repaired; start this node now. The replaced files are in {}", plan.kept.display()));
+        report.line("repaired; start this node now. The replaced files are in");
+        report.line(format!("  {}", plan.kept.display()));
         report.set("repaired", true);
         Ok(report.print(connect.json)?)
     }
+}
+
+/// The shared flags that the repair rejects. A subcommand's own flag takes the place of the inherited one in the help.
+fn hidden_client_flags() -> Vec<Arg> {
+    const IDS: [&str; 4] = ["bootstrap_server", "command_config", "profile", "setting"];
+    let shared = Connect::augment_args(Command::new("shared"));
+    let rejected = shared.get_arguments().filter(|flag| IDS.contains(&flag.get_id().as_str()));
+    rejected.map(|flag| flag.clone().hide(true)).collect()
 }
 
 fn refuse(mut report: Report, reason: impl std::fmt::Display, as_json: bool) -> Result<ExitCode, Failure> {
@@ -166,18 +177,16 @@ fn describe_plan(report: &mut Report, plan: &RepairPlan) {
         voters.push(json!({ "id": id, "directory_id": directory.to_string(), "address": address }));
     }
     if !plan.removed.is_empty() {
-        report.line(format!(
-            "no longer voters: {}; start none of them before the quorum has a leader, and then use `vltava quorum add`",
-            list(&plan.removed)
-        ));
+        report.line(format!("no longer voters: {}", list(&plan.removed)));
+        report.line("  start them only once the quorum has a leader, and use `vltava quorum add`");
     }
     if plan.becomes_dynamic {
-        report.line(
-            "the quorum becomes dynamic for good (kraft.version=1): controller.quorum.voters no longer sets the voters",
-        );
+        report.line("the quorum becomes dynamic for good (kraft.version=1)");
+        report.line("  controller.quorum.voters no longer sets the voters");
     }
     if let Some((id, position)) = plan.lost {
-        report.line(format!("node {id} once had committed records up to {position}, which no log has any more"));
+        report.line(format!("node {id} once had committed records up to {position}"));
+        report.line("  no log has them any more");
     }
 
     report.set("source", plan.source);

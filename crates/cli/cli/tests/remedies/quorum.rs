@@ -37,6 +37,11 @@ async fn quorum_with_a_lost_voter_and_an_empty_one_is_described_and_repaired() {
     let preview = operator.try_run(&format!("{repair} --without 2"));
     let text = String::from_utf8_lossy(&preview.stdout);
     assert!(!preview.status.success() && text.contains("the quorum becomes dynamic"), "{preview:?}");
+    let mut plan = text.lines().skip_while(|line| !line.starts_with("the quorum continues"));
+    assert!(plan.all(|line| line.len() <= 80), "{text}");
+    let help = operator.run("vltava quorum repair --help");
+    assert!(help.contains("--bootstrap-controller") && !help.contains("--bootstrap-server"), "{help}");
+    operator.wait_for_error(&format!("{repair} -b {empty}"), "takes no client's").await;
     let repaired: Value = serde_json::from_str(&operator.run(&format!("{repair} --without 2 --yes --json"))).unwrap();
     assert_eq!((&repaired["repaired"], &repaired["removed_voters"][0]), (&true.into(), &2.into()), "{repaired}");
 
