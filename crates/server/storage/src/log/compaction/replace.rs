@@ -99,6 +99,9 @@ impl Log {
         segment.record_aborted_checksum().or_else(|_| self.dir.check())?;
         drop(writer);
 
+        // A power failure must not bring the old segments back once the cleaner's checkpoint has passed them. No later
+        // run would remove their values, but it would remove the tombstones.
+        self.dir.sync_directory()?;
         // Fsync the log's line in `vltava-run` now, because an idle log may not be fsynced again.
         self.dir.health().run.sync();
         let delay = self.options.load().file_delete_delay_ms;

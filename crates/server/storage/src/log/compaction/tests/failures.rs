@@ -63,6 +63,18 @@ fn power_cut_at_any_operation_of_a_run_loses_nothing() {
     assert!(cuts > 100, "{cuts}");
 }
 
+#[test]
+fn power_cut_after_a_run_brings_no_removed_record_back() {
+    for seed in 0..30 {
+        let (simulated, mut fixture) = on_simulated_disk(seed);
+        clean(&fixture, None, 0, &OPTIONS).unwrap();
+        let compacted = batches(&fixture);
+        simulated.restore_power();
+        assert!(fixture.crash().is_empty());
+        assert_eq!(batches(&fixture), compacted, "seed {seed}");
+    }
+}
+
 /// `vltava-run` records the length of the merged segment, which is longer than the first segment it replaces.
 #[test]
 fn power_cut_after_a_merge_leaves_no_segment_missing() {
