@@ -58,11 +58,15 @@ fn complete_swaps(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool, S
         return Ok(false);
     }
 
+    let parsed = entries.iter().filter_map(|entry| names::parse_file_name(&entry.name));
+    let active = parsed.filter_map(|(offset, kind)| (kind == names::LOG).then_some(offset)).max();
     // The offsets that the `.swap` segments span. An empty one still replaces the segment with its base offset.
     let mut covered: Option<(Offset, Offset)> = None;
     for swap in &swaps {
         if let Some((offset, "log.swap")) = names::parse_file_name(&swap.name) {
-            let next = next_offset(dir, &swap.name, swap.length, offset)?.max(offset + 1);
+            // Compaction never merges the active segment into an earlier one.
+            let limit = active.filter(|active| *active > offset).unwrap_or(Offset::MAX);
+            let next = next_offset(dir, swap, offset, limit)?.max(offset + 1);
             let (low, high) = covered.unwrap_or((offset, next));
             covered = Some((low.min(offset), high.max(next)));
         }
@@ -99,13 +103,22 @@ fn complete_swaps(dir: &PartitionDirectory, entries: &[Entry]) -> Result<bool, S
     Ok(true)
 }
 
-/// Offset after the last batch of a file of batches.
-fn next_offset(dir: &PartitionDirectory, name: &str, length: u64, base_offset: Offset) -> Result<Offset, StorageError> {
+/// Offset after the last batch of a file of batches. A batch that ends after `limit` has a corrupt header, and is
+/// ignored, so that intact segments are not removed because of it.
+fn next_offset(
+    dir: &PartitionDirectory,
+    swap: &Entry,
+    base_offset: Offset,
+    limit: Offset,
+) -> Result<Offset, StorageError> {
+    let (name, length) = (swap.name.as_str(), swap.length);
     let Some(file) = dir.open_if_exists(name, Open::Read)? else { return Ok(base_offset) };
     let mut headers = Headers::new(file, 0, length);
     let mut next = base_offset;
     while let Step::Batch(_, header) = headers.next().map_err(|error| dir.failed("read", &dir.file(name), error))? {
-        next = header.next_offset();
+        if header.next_offset() <= limit {
+            next = header.next_offset();
+        }
     }
     Ok(next)
 }

@@ -340,6 +340,25 @@ fn lost_or_corrupt_indexes_snapshots_and_epochs_are_rebuilt() {
 }
 
 #[test]
+fn flipped_offset_in_an_interrupted_compaction_removes_no_later_segment() {
+    let mut fixture = populated_log();
+    fixture.stop();
+    let segments = |fixture: &LogFixture| Vec::from_iter(fixture.names().into_iter().filter(|it| it.ends_with(".log")));
+    let before = segments(&fixture);
+    assert!(before.len() > 2, "{before:?}");
+
+    let mut swap = fixture.disk.read(&fixture.path(ACTIVE)).unwrap().to_vec();
+    let last = swap.len() - Batches::new(&swap).last().unwrap().unwrap().bytes().len();
+    // The base offset grows by 65,536.
+    swap[last + 5] ^= 1;
+    fixture.disk.write_durably(&fixture.path(&format!("{ACTIVE}.swap")), &swap).unwrap();
+    fixture.disk.remove_file(Path::new("/logs/vltava-logs-checkpoint")).unwrap();
+    fixture.open();
+    assert_eq!(segments(&fixture), before);
+    assert_eq!(fixture.log().log_end_offset(), 150);
+}
+
+#[test]
 fn interrupted_removals_and_compactions_are_finished_or_undone() {
     let mut fixture = populated_log();
     fixture.log().allow_gaps(GapLimits { known: 150, inherited: 0 }).unwrap();
