@@ -121,6 +121,23 @@ impl Log {
         self.with_epochs(|epochs| epochs.entries().to_vec())
     }
 
+    /// Adds the epochs of batches that were unreadable when the history was rebuilt, and have been repaired since.
+    pub(super) fn add_earlier_epochs(&self) -> Result<(), StorageError> {
+        let (state, known) = (self.state.load(), self.with_epochs(Epochs::clone)?);
+        // The scan runs without the lock, which fetches need.
+        let mut all = with_earlier_epochs(known.clone(), &state.segments, state.log_start)?;
+        all.truncate_start(state.log_start);
+        self.change_epochs(|epochs| {
+            // After a concurrent change, the next start adds them.
+            let is_extended = *epochs == known && all != known;
+            if is_extended {
+                *epochs = all;
+            }
+            ((), is_extended)
+        })?;
+        self.write_epochs_if_possible()
+    }
+
     /// Runs `query` on the epochs. The first use loads them.
     pub(super) fn with_epochs<T>(&self, query: impl FnOnce(&Epochs) -> T) -> Result<T, StorageError> {
         if let EpochsOnDemand::Loaded { epochs, .. } = &*self.epochs.read() {

@@ -82,7 +82,7 @@ impl Log {
             Ok(finished) if self.truncations.load(Ordering::Acquire) == truncations => {
                 // `replace` returns `None` if the log has been truncated or deleted since the segment was read.
                 let removal = self.replace(std::slice::from_ref(segment), finished)?;
-                self.dir.sync_directory()?;
+                self.add_earlier_epochs()?;
                 Ok(removal)
             }
             // The copy failed, or the log was truncated meanwhile. Remove the new files, and return any error.

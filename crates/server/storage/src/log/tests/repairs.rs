@@ -123,6 +123,20 @@ fn two_corrupt_replicas_are_restored_exactly_or_left_unchanged() {
 }
 
 #[test]
+fn repair_completes_the_epochs_that_were_rebuilt_around_the_corruption() {
+    let mut fixture = filled(Disk::memory(), 2);
+    let other = filled(Disk::memory(), 2);
+    fixture.stop();
+    // The length of the first batch.
+    corrupt(&fixture, |bytes| bytes[9] ^= 4);
+    fixture.disk.remove_file(&fixture.path(names::EPOCHS)).unwrap();
+    fixture.open();
+    assert_eq!(fixture.log().epoch_of(0).unwrap(), None);
+    repair(&fixture, &other, Gaps::Rejected).unwrap();
+    assert_eq!(fixture.log().epoch_starts().unwrap(), other.log().epoch_starts().unwrap());
+}
+
+#[test]
 fn patch_with_a_missing_batch_or_a_wrong_epoch_is_rejected() {
     let fixture = filled(Disk::memory(), 2);
     let other = filled(Disk::memory(), 2);
