@@ -7,7 +7,6 @@ use super::plan::{DiskFault, End, Victim};
 use super::records::{self, Held};
 use super::{Disaster, TOPICS};
 use crate::clients::reader::{self, What};
-use crate::damage::Damage;
 use crate::history::violated;
 use crate::scenarios::WAIT_MS;
 use crate::script::COMPACTED;
@@ -22,21 +21,35 @@ fn is_unreadable(node: &Node, topic: &str) -> bool {
 }
 
 impl Disaster {
+    /// For each node, the acknowledged records that the power cuts have taken from the segments of all replicas, but
+    /// that its journal may have.
+    pub(super) fn only_in_journals(&self, topic: &str, before: &[Held], unpowered: &[Held]) -> Vec<Held> {
+        let missing = &self.written.lock()[topic].acknowledged - &union(unpowered);
+        let in_journal = |(id, before): (NodeId, &Held)| {
+            let files = self.world.machine(id).simulated.disk().list(&records::directory(topic)).unwrap_or_default();
+            // A log has a marker file while it uses the journal.
+            if files.iter().any(|it| it.name.contains(".journal-")) { before & &missing } else { Held::new() }
+        };
+        self.world.shape.nodes().zip(before).map(in_journal).collect()
+    }
+
     /// Finds the records of a topic that the outage has taken from every disk.
     pub(super) fn account(
         &mut self,
         topic: &'static str,
-        (victims, header_flips): (&[Victim], Option<NodeId>),
+        victims: &[Victim],
         before: &[Held],
         unpowered: &[Held],
+        journaled: &[Held],
     ) {
         let (shape, mut after) = (&self.world.shape, self.on_disks(topic));
         let mut all = self.written.lock();
         let written = all.entry(topic).or_default();
         assert!(written.acknowledged.len() >= 8, "too few records were acknowledged");
         let power_cuts = victims.iter().filter(|it| it.end == End::PowerCut && shape.brokers.contains(&it.id));
-        if (shape.is_synced || power_cuts.clone().count() == 1)
-            && let Some(difference) = written.difference(topic, &union(unpowered), Offset::MAX)
+        let is_durable = shape.is_synced || power_cuts.clone().count() == 1;
+        if is_durable
+            && let Some(difference) = written.difference(topic, &(&union(unpowered) | &union(journaled)), Offset::MAX)
             && topic != COMPACTED
         {
             violated(format!("D2: after the power cut, every replica of {topic} {difference}"));
@@ -54,6 +67,13 @@ impl Disaster {
                 after[index].retain(|record| *record < gap);
             }
         }
+        // The later checks show whether the start of an intact disk replays its journal.
+        for victim in victims.iter().filter(|it| is_durable && it.disk.is_none() && topic != COMPACTED) {
+            let index = victim.id as usize - 1;
+            if !self.flipped.contains(&(victim.id, topic)) {
+                after[index].extend(&journaled[index]);
+            }
+        }
         let (before, left) = (union(before), union(&after));
         let end = left.intersection(&written.acknowledged).last().map_or(0, |record| record.0 + 1);
         written.destroyed = before.difference(&left).chain(written.acknowledged.range((end, 0)..)).copied().collect();
@@ -65,8 +85,9 @@ impl Disaster {
         // A corrupt batch stops replication even if compaction may delete its record.
         let corrupt = self.world.invariants.corrupt_brokers().clone();
         let copies = shape.nodes().zip(after.iter().zip(unpowered));
-        let mut readable = copies
-            .filter(|(id, (now, earlier))| header_flips != Some(*id) && (!corrupt.contains(id) || now == earlier));
+        let mut readable = copies.filter(|(id, (now, earlier))| {
+            !self.flipped.contains(&(*id, topic)) && (!corrupt.contains(id) || now == earlier)
+        });
         // The longest log may lead although a later batch, which no other replica has, is corrupt.
         let has_corrupt_end = corrupt.iter().map(|id| *id as usize - 1).any(|index| {
             let mut destroyed = unpowered[index].intersection(&written.destroyed);
@@ -120,11 +141,7 @@ impl Disaster {
     /// All nodes are back, and the faults have ended.
     pub(super) fn check_recovery(&mut self, victims: &[Victim]) {
         self.check_served();
-        let mut corrupt = self.world.invariants.corrupt_brokers().clone();
-        // The last segment with records is a closed one if an empty one follows it.
-        let shortened = victims.iter().filter(|it| it.disk == Some(DiskFault::Files(Damage::RemoveLastSegment)));
-        let nodes = shortened.filter_map(|it| self.world.machine(it.id).node());
-        corrupt.extend(nodes.filter(|node| TOPICS.iter().any(|it| is_unreadable(node, it))).map(|node| node.id));
+        let corrupt = self.world.invariants.corrupt_brokers().clone();
         if !self.scattered.is_empty() || !corrupt.is_empty() {
             // The scan for corruption and the elections need this time.
             self.world.run_for(10_000);
@@ -163,17 +180,20 @@ impl Disaster {
             match self.consume(topic) {
                 Some((held, _)) if !scattered.contains(topic) => self.check_consumed(topic, &held, Offset::MAX),
                 Some((held, high_watermark)) => self.check_consumed(topic, &held, high_watermark),
-                None if scattered.contains(topic) && self.is_reported(topic) => {}
+                None if scattered.contains(topic) && self.is_reported(topic, victims) => {}
                 None => violated(format!("D11: {topic} cannot be read, and the cluster names no reason")),
             }
         }
     }
 
     /// All nodes run, so the only reasons that `cluster health` can give are a corrupt replica and a replaced disk.
-    fn is_reported(&self, topic: &str) -> bool {
+    fn is_reported(&self, topic: &str, victims: &[Victim]) -> bool {
+        let is_new = |id: &NodeId| victims.iter().any(|it| it.id == *id && it.has_new_disk());
         self.world.nodes().any(|node| {
             let is_corrupt = node.all_partitions().iter().any(|it| it.topic_name() == topic && it.is_damaged());
-            is_corrupt || is_unreadable(node, topic) || self.awaits_old_disks
+            let image = node.cluster.image();
+            let has_no_disk = image.partition(topic, 0).is_some_and(|it| it.replicas.iter().all(is_new));
+            is_corrupt || is_unreadable(node, topic) || self.awaits_old_disks || has_no_disk
         })
     }
 }

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use metadata_files::format::Format;
 use parking_lot::Mutex;
-use runtime::Random;
+use runtime::{Disk, Random};
 use types::NodeId;
 
 use super::clients::{admin, produce};
@@ -59,7 +59,15 @@ struct Disaster {
     backups: BTreeMap<NodeId, Backup>,
     /// Topics that can stay offline: no single disk is known to hold all required records.
     scattered: BTreeSet<&'static str>,
+    /// The replicas with a flipped bit. One outside the range of a CRC leaves the records whole, but stops fetches.
+    flipped: BTreeSet<(NodeId, &'static str)>,
     awaits_old_disks: bool,
+}
+
+/// Returns true if the partition's active segment has no batches.
+fn ends_empty(disk: &Disk, partition: &Path) -> bool {
+    let logs = disk.list(partition).unwrap_or_default().into_iter().filter(|it| it.name.ends_with(".log"));
+    logs.max_by(|a, b| a.name.cmp(&b.name)).is_some_and(|active| active.length == 0)
 }
 
 impl Disaster {
@@ -75,8 +83,8 @@ impl Disaster {
             }
         });
         world.settle();
-        let (written, backups, scattered) = Default::default();
-        let mut disaster = Disaster { world, random, written, backups, scattered, awaits_old_disks: false };
+        let (written, backups, scattered, flipped) = Default::default();
+        let mut disaster = Disaster { world, random, written, backups, scattered, flipped, awaits_old_disks: false };
         disaster.work(8, 400);
         plan.victims.iter().for_each(|victim| disaster.back_up(victim));
         disaster.work(6, 2_400);
@@ -180,11 +188,13 @@ impl Disaster {
         let before = TOPICS.map(|topic| self.on_disks(topic));
         victims.iter().filter(|it| it.end != End::Stop).for_each(|it| self.end(it.id, it.end));
         let after_power_cuts = TOPICS.map(|topic| self.on_disks(topic));
+        let journaled: [_; TOPICS.len()] =
+            std::array::from_fn(|index| self.only_in_journals(TOPICS[index], &before[index], &after_power_cuts[index]));
         self.world.shape.nodes().for_each(|id| self.world.machine(id).simulated.set_full(false));
         victims.iter().for_each(|victim| self.damage(victim));
         header_flips.into_iter().for_each(|id| self.flip_header_bits(id));
         for (index, topic) in TOPICS.into_iter().enumerate() {
-            self.account(topic, (victims, header_flips), &before[index], &after_power_cuts[index]);
+            self.account(topic, victims, &before[index], &after_power_cuts[index], &journaled[index]);
         }
         let ms = self.random.next_u64() % 3_000;
         self.work(2, ms);
@@ -197,11 +207,18 @@ impl Disaster {
         self.world.note(format!("node {id}: {fault:?}"));
         match fault {
             DiskFault::Files(damage) => {
+                let mut hits_closed_segment = matches!(damage, Damage::FlipBit | Damage::RemoveClosedSegment);
                 for topic in TOPICS.into_iter().filter(|_| !self.random.next_u64().is_multiple_of(3)) {
-                    let done = damage.apply(&disk, &records::directory(topic), &self.random);
-                    done.into_iter().for_each(|done| self.world.note(done));
+                    let directory = records::directory(topic);
+                    // The last segment with records is a closed one if an empty one follows it.
+                    hits_closed_segment |= damage == Damage::RemoveLastSegment && ends_empty(&disk, &directory);
+                    let Some(done) = damage.apply(&disk, &directory, &self.random) else { continue };
+                    self.world.note(done);
+                    if damage == Damage::FlipBit {
+                        self.flipped.insert((id, topic));
+                    }
                 }
-                if matches!(damage, Damage::FlipBit | Damage::RemoveClosedSegment) {
+                if hits_closed_segment {
                     self.world.invariants.corrupt_brokers().insert(id);
                 }
             }
@@ -211,7 +228,9 @@ impl Disaster {
                 self.world.forget_disk(id);
             }
             DiskFault::Misformat { standalone } => {
-                let wrong = match standalone {
+                // A power cut can empty the log of a new broker, which could then follow either quorum.
+                let has_log = |other| records::has_metadata(&self.world.machine(other).simulated.disk());
+                let wrong = match standalone && self.world.shape.nodes().all(has_log) {
                     true => Format { standalone, no_initial_controllers: false, ..format },
                     false => Format { cluster_id: OTHER_CLUSTER.to_owned(), ..format },
                 };
@@ -227,6 +246,7 @@ impl Disaster {
             let flip = || Damage::FlipHeaderBit.apply(&disk, &records::directory(topic), &self.random);
             let done = records::unless_invisible(&disk, topic, flip);
             done.into_iter().for_each(|done| self.world.note(format!("node {id}: {done}")));
+            self.flipped.insert((id, topic));
         }
         self.world.invariants.corrupt_brokers().insert(id);
     }
@@ -279,8 +299,8 @@ impl Disaster {
 
     /// An election waits for the operator if the replaced disks could commit by themselves.
     fn give_up_old_disks(&mut self, victims: &[Victim]) {
-        let is_new = |it: &&Victim| matches!(it.disk, Some(DiskFault::Replace | DiskFault::Misformat { .. }));
-        let new_disks = victims.iter().filter(is_new).filter(|it| self.world.shape.brokers.contains(&it.id)).count();
+        let new_disks =
+            victims.iter().filter(|it| it.has_new_disk() && self.world.shape.brokers.contains(&it.id)).count();
         if new_disks < self.world.shape.min_in_sync {
             return;
         }
@@ -365,4 +385,22 @@ fn restored_snapshots_do_not_outvote_an_unreadable_log() {
 #[test]
 fn restored_shutdown_mark_does_not_make_a_torn_metadata_log_corrupt() {
     run_all([1_798_531_944_043].into_iter());
+}
+
+/// A power cut empties the file of leader epochs, and the first batch is corrupt.
+#[test]
+fn repaired_first_segment_gets_its_leader_epochs_back() {
+    run_all([8_800_586_343_626, 8_800_586_344_099].into_iter());
+}
+
+/// The only copy of an acknowledged record is in the journal of a broker that loses its power.
+#[test]
+fn record_that_is_only_in_a_journal_is_served() {
+    run_all([8_800_586_343_490].into_iter());
+}
+
+/// A power cut follows a compaction that has removed the value of a deleted key.
+#[test]
+fn power_cut_does_not_bring_a_deleted_key_back() {
+    run_all([5_658_420_711_426].into_iter());
 }

@@ -67,6 +67,10 @@ fn one_of<T: Copy>(random: &Random, choices: &[T]) -> T {
 }
 
 impl Victim {
+    pub(super) fn has_new_disk(&self) -> bool {
+        matches!(self.disk, Some(DiskFault::Replace | DiskFault::Misformat { .. }))
+    }
+
     /// Can the disk look exactly as if the process had been killed earlier? No protocol can tell then that an absent
     /// node holds more, short of always waiting for all nodes. Such a node therefore returns after the others.
     pub(super) fn can_look_intact(&self) -> bool {

@@ -12,7 +12,7 @@ use types::{Offset, TimestampMs};
 
 use crate::damage::segments;
 use crate::script::COMPACTED;
-use crate::shape::LOG_DIR;
+use crate::shape::{LOG_DIR, METADATA_DIR};
 
 /// The offset and the number of a record. No number is sent twice.
 pub(super) type Record = (Offset, u64);
@@ -52,6 +52,13 @@ pub(super) fn on_disk(disk: &Disk, topic: &str) -> Held {
         }
     }
     held
+}
+
+/// Returns true if the metadata log begins with an intact batch.
+pub(super) fn has_metadata(disk: &Disk) -> bool {
+    let Some(first) = segments(disk, &Path::new(LOG_DIR).join(METADATA_DIR)).into_iter().next() else { return false };
+    let bytes = disk.read(&first).unwrap();
+    Batches::new(&bytes).next().is_some_and(|batch| batch.is_ok_and(|it| it.crc_is_valid()))
 }
 
 /// Applies damage, and undoes it if it has only moved a batch within a gap. No checksum covers a base offset, so the

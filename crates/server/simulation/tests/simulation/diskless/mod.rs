@@ -19,6 +19,7 @@ mod restore;
 mod windows;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bucket_client::Faults;
 use bytes::Bytes;
@@ -28,7 +29,7 @@ use replica_manager::partition::{Diskless, Partition};
 use tiering::rebuild::{Plan, Span, plan};
 use tiering::wal::{Directory, Key, Mark, ObjectId, Section, batches_in, decode_marks};
 use tiering::{MANIFEST_SUFFIX, Manifest};
-use types::NodeId;
+use types::{NodeId, Offset};
 
 use super::clients::reader::{self, Found};
 use super::clients::{admin, operator};
@@ -88,7 +89,10 @@ impl Contents {
         let is_direct = Diskless::of(replica).mode() == Some(config::DirectMode::Always);
         let committed = replica.high_watermark().min(if is_direct { plan.offsets.end } else { i64::MAX });
         // A late PUT or a new leader can put back an older log start offset.
-        let has_gap = plan.gaps.iter().any(|it| it.end > plan.offsets.start || replica.topic_name() != "scrap");
+        let is_deleted = |gap: &Range<Offset>| gap.end <= plan.offsets.start && replica.topic_name() == "scrap";
+        // A later PUT can overtake one with committed records. The restore at the end of a run accepts no such gap.
+        let is_in_flight = |gap: &Range<Offset>| is_direct && gap.start >= plan.offsets.end;
+        let has_gap = plan.gaps.iter().any(|gap| !is_deleted(gap) && !is_in_flight(gap));
         assert!(plan.offsets.end >= committed && !has_gap, "W1: {replica} has committed {committed}: {plan:?}");
         for piece in plan.pieces.iter().filter(|it| (replica.local_start()..committed).contains(&it.offsets.start)) {
             let (reference, offsets) = (piece.section.reference, piece.offsets.start..piece.offsets.end.min(committed));

@@ -40,8 +40,10 @@ impl Committed {
         end <= self.unseen_end || (has_epoch && (end == self.end || self.batches.contains_key(&end)))
     }
 
-    fn is_same_epoch(&self, known: LeaderEpoch, found: LeaderEpoch) -> bool {
-        (known ^ found).count_ones() <= u32::from(self.may_have_flipped_epoch)
+    /// A flipped epoch that exceeds the partition's is noticed later, and the batch then gets that of its predecessor.
+    fn is_same_epoch(&self, base: Offset, known: LeaderEpoch, found: LeaderEpoch) -> bool {
+        let is_previous = || self.batches.range(..base).next_back().is_some_and(|(_, batch)| batch.0 == found);
+        known == found || self.may_have_flipped_epoch && ((known ^ found).count_ones() == 1 || is_previous())
     }
 
     /// A follower has only the gaps of compaction, those that it has recorded as known, and those that a leader had.
@@ -88,7 +90,8 @@ impl Committed {
                 }
                 expected = batch.next_offset();
                 match self.batches.get(&base) {
-                    Some(known) if self.is_same_epoch(known.0, found.0) && (is_compacted || known.1 == found.1) => {}
+                    Some(known)
+                        if self.is_same_epoch(base, known.0, found.0) && (is_compacted || known.1 == found.1) => {}
                     None if base >= self.end || base < self.unseen_end || is_compacted => {
                         self.batches.insert(base, found);
                     }

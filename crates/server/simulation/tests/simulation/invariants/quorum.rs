@@ -118,6 +118,10 @@ impl Quorum {
 
     fn check_election(&mut self, node: &Node) {
         let (id, report) = (node.id, node.kraft.status().report());
+        // A node that starts on a full disk reports nothing until it has written its state.
+        if report.role.is_none() {
+            return;
+        }
         let epoch = report.epoch;
         if let Some(before) = self.epochs.insert(id, epoch).filter(|&before| before > epoch) {
             violated(format!("R2: node {id} went from epoch {before} to {epoch}"));

@@ -201,6 +201,10 @@ impl Run {
                 self.pass(100).await;
             }
             self.world.kill(id);
+            // A broker's stop changes the metadata, so the later checks must see a stalled publisher.
+            if self.world.shape.brokers.contains(&id) && std::mem::take(&mut self.has_stalled_publisher) {
+                self.pass(FAILOVER.as_millis() as u64).await;
+            }
         }
     }
 
