@@ -14,7 +14,7 @@ use std::time::Duration;
 use groups::ConsumerGroupState;
 use metadata::Command;
 use metadata::controller::FenceBroker;
-use runtime::{Fault, Random};
+use runtime::{Disk, Fault, Random};
 use transactions::TransactionState;
 use types::{CLUSTER_METADATA, NodeId};
 
@@ -48,6 +48,12 @@ impl Outages {
     pub(super) fn is_armed(&self, id: NodeId) -> bool {
         self.armed.contains(&id)
     }
+}
+
+/// Returns true if the partition's active segment has no batches.
+pub(super) fn ends_empty(disk: &Disk, partition: &Path) -> bool {
+    let logs = disk.list(partition).unwrap_or_default().into_iter().filter(|it| it.name.ends_with(".log"));
+    logs.max_by(|a, b| a.name.cmp(&b.name)).is_some_and(|active| active.length == 0)
 }
 
 impl World {
@@ -150,7 +156,13 @@ impl World {
         let (disk, directory) = (self.machine(id).simulated.disk(), Path::new(LOG_DIR));
         for entry in disk.list(directory).expect("the log directory") {
             let is_hit = entry.is_dir && entry.name != METADATA_DIR && self.random.next_u64().is_multiple_of(2);
-            if is_hit && let Some(done) = damage.apply(&disk, &directory.join(entry.name), &self.random) {
+            let partition = directory.join(entry.name);
+            // These runs expect no corrupt log, and the loss of a closed segment's records makes one.
+            let hits_closed_segment = damage != Damage::RemovePartition && ends_empty(&disk, &partition);
+            if is_hit
+                && !hits_closed_segment
+                && let Some(done) = damage.apply(&disk, &partition, &self.random)
+            {
                 self.note(format!("node {id}: {done}"));
             }
         }

@@ -23,11 +23,12 @@ use std::sync::Arc;
 
 use metadata_files::format::Format;
 use parking_lot::Mutex;
-use runtime::{Disk, Random};
+use runtime::Random;
 use types::NodeId;
 
 use super::clients::{admin, produce};
 use super::damage::{Backup, Damage};
+use super::faults::ends_empty;
 use super::scenarios::{FOREVER_MS, WAIT_MS};
 use super::script::{COMPACTED, Cut};
 use super::shape::{LOG_DIR, METADATA_DIR, Shape};
@@ -62,12 +63,6 @@ struct Disaster {
     /// The replicas with a flipped bit. One outside the range of a CRC leaves the records whole, but stops fetches.
     flipped: BTreeSet<(NodeId, &'static str)>,
     awaits_old_disks: bool,
-}
-
-/// Returns true if the partition's active segment has no batches.
-fn ends_empty(disk: &Disk, partition: &Path) -> bool {
-    let logs = disk.list(partition).unwrap_or_default().into_iter().filter(|it| it.name.ends_with(".log"));
-    logs.max_by(|a, b| a.name.cmp(&b.name)).is_some_and(|active| active.length == 0)
 }
 
 impl Disaster {
@@ -243,6 +238,10 @@ impl Disaster {
     fn flip_header_bits(&mut self, id: NodeId) {
         let disk = self.world.machine(id).simulated.disk();
         for topic in TOPICS {
+            // Divergence is found by the epoch of the last batch, which no checksum covers.
+            if self.written.lock()[topic].contradicts(&records::on_disk(&disk, topic)) {
+                continue;
+            }
             let flip = || Damage::FlipHeaderBit.apply(&disk, &records::directory(topic), &self.random);
             let done = records::unless_invisible(&disk, topic, flip);
             done.into_iter().for_each(|done| self.world.note(format!("node {id}: {done}")));

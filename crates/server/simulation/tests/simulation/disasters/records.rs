@@ -111,6 +111,11 @@ impl Written {
         self.acknowledged.difference(&self.destroyed).copied()
     }
 
+    /// Returns true if a copy has another record at the offset of an acknowledged one.
+    pub(super) fn contradicts(&self, held: &Held) -> bool {
+        held.difference(&self.acknowledged).any(|other| self.acknowledged.iter().any(|it| it.0 == other.0))
+    }
+
     /// Compares a copy with the required records before `end`, and describes the first difference.
     pub(super) fn difference(&self, topic: &str, held: &Held, end: Offset) -> Option<String> {
         let offsets: BTreeMap<u64, Offset> = held.iter().map(|&(offset, number)| (number, offset)).collect();
