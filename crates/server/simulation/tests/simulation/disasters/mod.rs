@@ -403,3 +403,9 @@ fn record_that_is_only_in_a_journal_is_served() {
 fn power_cut_does_not_bring_a_deleted_key_back() {
     run_all([5_658_420_711_426].into_iter());
 }
+
+/// Compaction removes the first batch of an epoch, a power cut follows, and the former leader returns.
+#[test]
+fn former_leader_truncates_where_a_compacted_epoch_began() {
+    run_all([4_821_524_218_310].into_iter());
+}

@@ -177,11 +177,13 @@ impl Run<'_> {
 
         // The rules need each producer's last record, because its batch carries the producer's state.
         let producers = self.log.with_writer(|open| Ok(open.producers.last_records()))?;
+        let epochs = self.log.epoch_starts()?;
         // Tombstones and markers from `keeps_from` on are retained, and `last_kept` notes the last such one. `purged`
         // is the offset after the last one that was removed.
         let mut rules = Rules {
             map: &map,
             producers: &producers,
+            later_epochs: epochs.get(1..).unwrap_or_default(),
             first_uncleanable: self.cleanable.first_uncleanable,
             now_ms: self.now_ms,
             delete_retention_ms: self.log.options.load().delete_retention_ms,

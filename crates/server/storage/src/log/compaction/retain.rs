@@ -7,6 +7,7 @@ use types::{Offset, TimestampMs, canary};
 
 use super::offset_map::{OffsetMap, Probe};
 use super::transactions::SeenTransactions;
+use crate::epochs::EpochStart;
 use crate::error::StorageError;
 use crate::producers::LastRecords;
 
@@ -17,6 +18,10 @@ pub(super) struct Rules<'a> {
     pub map: &'a OffsetMap,
     /// By producer id: the offset of its last record, if it has one in its epoch, and that epoch.
     pub producers: &'a LastRecords,
+    /// The log's leader epochs after its first. The first batch of each is retained, because a follower, or a start
+    /// after a power failure, takes the epochs from the batches. If one began too late there, a former leader would
+    /// keep its uncommitted records.
+    pub later_epochs: &'a [EpochStart],
     /// The end of the run. The last batch before it is retained, so that the log does not end in a gap.
     pub first_uncleanable: Offset,
     pub now_ms: TimestampMs,
@@ -77,9 +82,11 @@ impl Rules<'_> {
             true => discardable && batch.count() > 0 && self.purges(batch.last_offset(), horizon),
             false => discardable,
         };
-        // A batch keeps its header even if it loses all records, if a producer's state must be recoverable from it, or
-        // if it is the last one of the run.
-        let is_needed = self.is_last_of_producer(batch) || batch.next_offset() == self.first_uncleanable;
+        // A batch keeps its header even if it loses all records, if a producer's state must be recoverable from it, if
+        // it begins a leader epoch, or if it is the last one of the run.
+        let is_needed = self.is_last_of_producer(batch)
+            || self.later_epochs.binary_search_by_key(&batch.base_offset(), |epoch| epoch.start_offset).is_ok()
+            || batch.next_offset() == self.first_uncleanable;
         if drops_all || batch.count() == 0 {
             return self.empty(batch, is_needed, &mut scratch.output);
         }

@@ -109,6 +109,8 @@ impl StreamCleaner {
         let rules = Rules {
             map: &self.map,
             producers: &self.producers,
+            // A remote segment's metadata has its epochs.
+            later_epochs: &[],
             first_uncleanable: segment_end,
             now_ms: self.now_ms,
             delete_retention_ms: self.delete_retention_ms,

@@ -75,6 +75,25 @@ fn power_cut_after_a_run_brings_no_removed_record_back() {
     }
 }
 
+#[test]
+fn power_cut_after_a_run_keeps_the_start_of_each_leader_epoch() {
+    for seed in 0..30 {
+        let simulated = SimulatedDisk::new(seed);
+        let mut fixture = LogFixture::on(simulated.disk(), options());
+        // The run removes the first record of epoch 1.
+        for (key, epoch) in [(0, 0), (1, 1), (1, 1), (2, 1)] {
+            let batch = trusted(keyed(&[(key, Some(10))], Codec::None));
+            fixture.log().append(Append::from_client(batch, epoch)).unwrap();
+            fixture.log().roll().unwrap();
+        }
+        let epochs = fixture.log().epoch_starts().unwrap();
+        clean(&fixture, None, 0, &OPTIONS).unwrap();
+        simulated.restore_power();
+        assert!(fixture.crash().is_empty());
+        assert_eq!(fixture.log().epoch_starts().unwrap(), epochs, "seed {seed}");
+    }
+}
+
 /// `vltava-run` records the length of the merged segment, which is longer than the first segment it replaces.
 #[test]
 fn power_cut_after_a_merge_leaves_no_segment_missing() {
