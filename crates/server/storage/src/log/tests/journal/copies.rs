@@ -157,6 +157,13 @@ fn disk_with(files: &Files) -> Disk {
     disk
 }
 
+/// Compaction leaves the header of the first batch of the epochs 1 and 2.
+fn is_as_written(written: &Served, offset: Offset, batch: &[u8]) -> bool {
+    let mut emptied = Vec::new();
+    batch::write_emptied(&batch::BatchView::parse(&written[&offset]).unwrap(), &mut emptied).unwrap();
+    written[&offset] == batch || ([20, 40].contains(&offset) && emptied == batch)
+}
+
 fn check_copy(history: &History, files: &Files, name: &str) {
     let disk = disk_with(files);
 
@@ -173,7 +180,7 @@ fn check_copy(history: &History, files: &Files, name: &str) {
             let partition = log.partition();
             let mut missing = served_by_kafka(files, partition).into_keys().filter(|it| !found.contains_key(it));
             assert_eq!(missing.next(), None, "{name}: {partition} lacks a batch that Kafka serves");
-            assert!(found.iter().all(|(offset, batch)| written[offset] == *batch), "{name}: {partition}");
+            assert!(found.iter().all(|(offset, batch)| is_as_written(written, *offset, batch)), "{name}: {partition}");
         }
 
         // Without compaction, each offset is served or is listed as missing.
@@ -200,7 +207,11 @@ fn check_second_pass(history: &History, mut files: Files, name: &str) {
     for ((log, expected), written) in loaded.logs.iter().zip(&history.served).zip(&history.written) {
         let found = served(log);
         assert!(expected.keys().all(|offset| found.contains_key(offset)), "{name}: {}", log.partition());
-        assert!(found.iter().all(|(offset, batch)| written[offset] == *batch), "{name}: {}", log.partition());
+        assert!(
+            found.iter().all(|(offset, batch)| is_as_written(written, *offset, batch)),
+            "{name}: {}",
+            log.partition()
+        );
     }
 }
 
