@@ -123,7 +123,8 @@ impl Log {
 
     /// Adds the epochs of batches that were unreadable when the history was rebuilt, and have been repaired since.
     pub(super) fn add_earlier_epochs(&self) -> Result<(), StorageError> {
-        let (state, known) = (self.state.load(), self.with_epochs(Epochs::clone)?);
+        let state = self.state.load();
+        let known = self.with_epochs(Epochs::clone)?;
         // The scan runs without the lock, which fetches need.
         let mut all = with_earlier_epochs(known.clone(), &state.segments, state.log_start)?;
         all.truncate_start(state.log_start);

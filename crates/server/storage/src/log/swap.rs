@@ -111,9 +111,9 @@ fn next_offset(
     base_offset: Offset,
     limit: Offset,
 ) -> Result<Offset, StorageError> {
-    let (name, length) = (swap.name.as_str(), swap.length);
+    let name = swap.name.as_str();
     let Some(file) = dir.open_if_exists(name, Open::Read)? else { return Ok(base_offset) };
-    let mut headers = Headers::new(file, 0, length);
+    let mut headers = Headers::new(file, 0, swap.length);
     let mut next = base_offset;
     while let Step::Batch(_, header) = headers.next().map_err(|error| dir.failed("read", &dir.file(name), error))? {
         if header.next_offset() <= limit {
